@@ -31,8 +31,8 @@ DIRECTORIES = (
     "node.lost",
     "node.replace",
     "upgrade",
-    "system",
-    "power",
+    "os_upgrade",
+    "cluster",
     "certificates",
     "etcd.backup",
     "etcd.drill",
@@ -45,12 +45,12 @@ DIRECTORIES = (
     "resources.list",
     "resources.diff",
     "resources.restore",
-    "playbook",
+    "play",
     "rehearse",
     "schedule",
     "runs",
-    "access",
-    "cli",
+    "hosts",
+    "config",
 )
 
 
@@ -87,7 +87,9 @@ class Rule:
 class Run(NamedTuple):
     """What is special about the runs of one kind."""
 
-    undo: str = "drain.plan:undo"  # (run, plan, previous) -> the plan that undoes the run; "" if there is none
+    undo: str = (
+        "maintenance.drain.plan:undo"  # (run, plan, previous) -> the plan that undoes the run; "" if there is none
+    )
     maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
     undoes_hosts: bool = False  # undoing such maintenance also reverts what was installed on hosts
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
@@ -127,7 +129,7 @@ def features(*, nested: bool = True) -> Iterator[Feature]:
     """Import and yield the declarations of features one by one; without `nested`, skip the nested ones."""
     for directory in DIRECTORIES:
         if nested or "." not in directory:
-            yield import_module(f"orchestrator.{directory}.feature").FEATURE
+            yield import_module(f"orchestrator.commands.{directory}.feature").FEATURE
 
 
 def load(name: str) -> Any:

@@ -24,9 +24,9 @@ from orchestrator.errors import Interrupted, OrchestratorError, Refused
 from orchestrator.features import load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
+from orchestrator.maintenance.playbooks.lock import PlaybookLock
+from orchestrator.maintenance.undo import undo, undo_or_abandon, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
-from orchestrator.playbook.lock import PlaybookLock
-from orchestrator.steps.undo import undo, undo_or_abandon, undoes_everything, would_undo
 
 DONE = 0
 WORK_NEEDED = 3
@@ -120,7 +120,7 @@ class App(Connection):
 
         Return the key of each pod to evict, and the answer. Raise ApiError if a cordon or uncordon would be refused.
         """
-        from orchestrator.drain.steps import server_dry_run  # noqa: PLC0415
+        from orchestrator.maintenance.drain.steps import server_dry_run  # noqa: PLC0415
 
         needed = [p.step for p in previews if not isinstance(p.decision, Done)]
         return server_dry_run(self.server_dry_runner, needed, self.clock.wall(), timeout_s=self.settings.patience_s)
@@ -222,7 +222,7 @@ class App(Connection):
         """
         if not run_kind(plan.kind).maintenance or any(step.params.without_api for step in plan.steps()):
             return contextlib.nullcontext()
-        from orchestrator.runs.recorder import AvailabilityRecorder  # noqa: PLC0415
+        from orchestrator.maintenance.reports.recorder import AvailabilityRecorder  # noqa: PLC0415
 
         return AvailabilityRecorder(self.session, sink)
 
@@ -244,7 +244,7 @@ class App(Connection):
         if not self.settings.window:
             return lambda _: ""
         from orchestrator.engine import window  # noqa: PLC0415  slow to import, and few runs have a window
-        from orchestrator.upgrade.output import durations, last_duration  # noqa: PLC0415
+        from orchestrator.maintenance.rolling.durations import durations, last_duration  # noqa: PLC0415
 
         hours, took = window.parse(self.settings.window), durations(runs.durations(plan.kind))
 

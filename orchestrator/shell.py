@@ -5,7 +5,7 @@ from functools import cache
 from pathlib import Path
 
 _ROOT = Path(__file__).parent
-#: Such as `. ./cluster/facts/frame.sh; . ./etcd/member.sh`. ShellCheck follows these lines, too.
+#: Such as `. ./cluster/facts/frame.sh; . ./maintenance/etcd/member.sh`. ShellCheck follows these lines, too.
 _NEEDS = re.compile(r"^\. \./.+\n", re.MULTILINE)
 
 

@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING
 from lab import progress
 from lab.bench import large_cluster
 from lab.bench.report import table
-from orchestrator.drain import plan as drains
-from orchestrator.drain.params import DrainParams
-from orchestrator.drain.waves import parse_size, waves
-from orchestrator.forecast.drains import forecast
-from orchestrator.forecast.plan import stages_of
-from orchestrator.forecast.saved import ClusterFiles
-from orchestrator.forecast.survey import read_facts
-from orchestrator.system import plan as reboots
-from orchestrator.system.command import SystemOptions
+from orchestrator.commands.forecast.saved import ClusterFiles
+from orchestrator.maintenance.drain import plan as drains
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.eviction.waves import parse_size, waves
+from orchestrator.maintenance.forecast.drains import forecast
+from orchestrator.maintenance.forecast.plan import stages_of
+from orchestrator.maintenance.forecast.survey import read_facts
+from orchestrator.maintenance.system import plan as reboots
+from orchestrator.maintenance.system.options import SystemOptions
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from orchestrator.engine.plan import Plan
-    from orchestrator.forecast.facts import ClusterFacts
+    from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 SIZES = (1250, 2500, 5000, 10000, 20000)
 #: The defaults of the command line.

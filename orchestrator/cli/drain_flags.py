@@ -12,16 +12,19 @@ import typer
 from orchestrator.accepting import FLAG, accepted_subjects
 from orchestrator.cli.context import split
 from orchestrator.cli.options import Accept
-from orchestrator.drain.eviction_requests import RequestMode
-from orchestrator.drain.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.drain.eviction_requests import RequestMode
+from orchestrator.maintenance.eviction.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
 
 #: The heading of these options in the help.
 DRAIN = "Drain"
 #: What `--accept ApplicationsAtRisk=` takes besides workloads, and the value that runs store for each.
 _VERDICTS = {"blocked": "never", "data-loss": "lost", "never": "never", "lost": "lost"}
+Reason = Annotated[
+    str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")
+]
 
 
 def drain_option(*names: str, **settings: Any) -> Any:

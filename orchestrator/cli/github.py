@@ -27,7 +27,7 @@ def report_exit(run: str, exit_code: int, error: str) -> None:
     if error and exit_code not in (Interrupted.exit_code, Paused.exit_code):
         annotate(error)
     if run and not runs.playbook_step()[0]:  # a playbook's report includes the runs of its commands
-        from orchestrator.runs.saved import save  # noqa: PLC0415  not for commands without a run
+        from orchestrator.maintenance.reports.saved import save  # noqa: PLC0415  not for commands without a run
 
         report = save(run)
         if not report or not add_summary(Path(report).read_bytes()):

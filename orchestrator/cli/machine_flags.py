@@ -11,7 +11,7 @@ import typer
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.node.replace.machines import COMMAND_S, Machines, parse_hosts
+from orchestrator.maintenance.rolling.machines import COMMAND_S, Machines, parse_hosts
 from orchestrator.text import decode_text
 
 #: The heading of the options that decide how workers are handled.

@@ -171,7 +171,7 @@ def explain(err: OrchestratorError) -> str:
 
 def _next_lines(run: str, shown: Sequence[str]) -> list[str]:
     """Return the lines that resume and undo a run, unless a hint already begins with their command."""
-    from orchestrator.steps import undo  # noqa: PLC0415  not for help
+    from orchestrator.maintenance import undo  # noqa: PLC0415  not for help
 
     def is_shown(command: str) -> bool:
         hint = f"hint: {command.partition('    #')[0]}"

@@ -14,9 +14,9 @@ from orchestrator.cli.output import warn
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import Interrupted, Paused
+from orchestrator.maintenance.playbooks.steps import ON_END, environment
 from orchestrator.operations import App
 from orchestrator.output.console import notice
-from orchestrator.playbook.steps import ON_END, environment
 from orchestrator.text import without_passwords
 
 LIMIT_S = 30.0

@@ -20,10 +20,10 @@ from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import features, load, run_kind
 from orchestrator.kube.protocols import Denied, EvictionAnswer
+from orchestrator.maintenance.undo import aligned, next_commands
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as plans
 from orchestrator.output.text import count
-from orchestrator.steps.undo import aligned, next_commands
 from orchestrator.text import elapsed, names
 
 #: Results that read well after "would be", such as `drained`.

@@ -10,8 +10,8 @@ from orchestrator.cli.command_line import root_command
 from orchestrator.cli.main import usage_mistake
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.kubeconfig import Choice
-from orchestrator.playbook.commands import words_of
-from orchestrator.playbook.file import NAME, Playbook, parse
+from orchestrator.maintenance.playbooks.commands import words_of
+from orchestrator.maintenance.playbooks.file import NAME, Playbook, parse
 from orchestrator.yaml_file import read_text
 
 #: Where the built-in playbooks are: in a wheel, and in a checkout.

@@ -19,12 +19,12 @@ import yaml
 from orchestrator import suggest
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
-from orchestrator.drain.eviction_requests import RequestMode
-from orchestrator.drain.params import MoveFirst, parse_exceptions
 from orchestrator.errors import BadUsage, OrchestratorError
-from orchestrator.etcd.backup import retention
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.drain.eviction_requests import RequestMode
+from orchestrator.maintenance.eviction.params import MoveFirst, parse_exceptions
+from orchestrator.maintenance.storage import retention
 from orchestrator.yaml_file import Mistake, load, read_text
 
 _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")

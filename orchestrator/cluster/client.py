@@ -23,16 +23,16 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.host import Completed, Host, check_result
 from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiNotFound, BadUsage
-from orchestrator.hosts import detached
-from orchestrator.hosts.local import LocalTransport
-from orchestrator.hosts.locate import network_address, provider_of
-from orchestrator.hosts.machine import Machine
-from orchestrator.hosts.recorded import RecordingHost
-from orchestrator.hosts.secrets import Secrets
 from orchestrator.kube.cluster import ApiReader, ApiWriter
 from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node
 from orchestrator.kube.objects import ApiObjects
+from orchestrator.transport import detached
+from orchestrator.transport.local import LocalTransport
+from orchestrator.transport.locate import network_address, provider_of
+from orchestrator.transport.machine import Machine
+from orchestrator.transport.recorded import RecordingHost
+from orchestrator.transport.secrets import Secrets
 
 #: A host's answer is reused for this long, because a preview sends the same query for each step of a node.
 FRESH_S = 1.0

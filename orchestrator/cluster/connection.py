@@ -19,23 +19,24 @@ from orchestrator.engine.lease import locked
 from orchestrator.engine.plan import Params, Plan
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
-from orchestrator.hosts import locate, minikube
-from orchestrator.hosts.local import is_this_machine, may_work_here
-from orchestrator.hosts.secrets import Secrets
-from orchestrator.hosts.settings import local_user
 from orchestrator.kube.kubeconfig import reaching
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.model import Node
 from orchestrator.output.console import notice
+from orchestrator.transport import locate, minikube
+from orchestrator.transport.local import is_this_machine, may_work_here
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.settings import local_user
 
 if TYPE_CHECKING:
     from orchestrator.cluster.client import NodeHosts, WriteClient
     from orchestrator.cluster.layouts import Layouts
     from orchestrator.cluster.protocols import ClusterReader
-    from orchestrator.hosts.machine import Machine
-    from orchestrator.hosts.pool import HostPool
     from orchestrator.kube.cluster import ApiDryRun
+    from orchestrator.kube.server_info import ServerInfo
     from orchestrator.kube.session import Session
+    from orchestrator.transport.machine import Machine
+    from orchestrator.transport.pool import HostPool
 
 #: How long to retry connecting to a host. A step that waits for a reboot connects again.
 HOST_PATIENCE_S = 30.0
@@ -167,8 +168,8 @@ class Connection:
     @cached_property
     def pool(self) -> HostPool:
         """The connections to hosts, with the user's SSH settings."""
-        from orchestrator.hosts.config import SshConfig  # noqa: PLC0415
-        from orchestrator.hosts.pool import HostPool  # noqa: PLC0415
+        from orchestrator.transport.config import SshConfig  # noqa: PLC0415
+        from orchestrator.transport.pool import HostPool  # noqa: PLC0415
 
         def warn(why: str) -> None:
             self.sink.emit(Event("ssh.settings", {"why": why}, "warning"))
@@ -182,11 +183,17 @@ class Connection:
             environment=self._layouts.environment,
         )
 
+    def server_info(self) -> ServerInfo:
+        """Return a reader for facts about the API server and the credentials."""
+        from orchestrator.kube.server_info import ServerInfo  # noqa: PLC0415
+
+        return ServerInfo(self.session, self.clock, patience_s=self.settings.patience_s)
+
     def recognize(self, host: Machine, boot_id: str) -> None:
         """Raise OtherMachine unless the host, whose boot ID is not the expected one, is the node of its name."""
         from orchestrator.cluster import recognition  # noqa: PLC0415
 
-        recognition.recognize(self, host, boot_id)
+        recognition.recognize(self.session, lambda: self.read_only.nodes(), host, boot_id)  # noqa: PLW0108  lazy
 
     def host(self, node: str) -> Machine:
         """Return the host of a node, for commands outside of a run, which are not recorded."""

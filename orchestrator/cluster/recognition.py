@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from orchestrator import suggest
-from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import path_of, saved_nodes
 from orchestrator.errors import ApiError, OtherMachine
-from orchestrator.hosts.machine import Machine
 from orchestrator.kube.model import Node
+from orchestrator.kube.session import Session
 from orchestrator.shell import script
+from orchestrator.transport.machine import Machine
 
 ASK_S = 30.0
 #: The host's name, and its cluster's CA. Only root may read that with k3s and RKE2, and on hardened hosts. No password
@@ -19,7 +19,7 @@ _ASK = 'uname -n; set -- sh -c "$1"; { "$@" | grep . || sudo -n "$@"; } 2> /dev/
 ASK_IDENTITY = ("sh", "-c", _ASK, "sh", script(__file__, "facts/authorities.sh"))
 
 
-def recognize(app: Connection, host: Machine, boot_id: str) -> None:
+def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: Machine, boot_id: str) -> None:
     """Raise OtherMachine unless the host is the node of its name.
 
     The host's boot ID differs from the one that the Node had when it was read. The node may have rebooted since, and
@@ -28,13 +28,13 @@ def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     answer = host.run(ASK_IDENTITY, timeout_s=ASK_S, sudo=False, repeatable=True).text
     name, _, digests = answer.partition("\n")
     # A host may have files of an earlier installation, too.
-    ca_digests, expected = {line.partition(" ")[0] for line in digests.splitlines()} - {""}, app.session.ca_sha256
+    ca_digests, expected = {line.partition(" ")[0] for line in digests.splitlines()} - {""}, session.ca_sha256
     if name.lower() == host.name and expected in ca_digests:
         return  # without a request to an API server that may have gone down with this host
     try:
-        nodes, api_answers = app.read_only.nodes(), True
+        nodes, api_answers = list_nodes(), True
     except ApiError:
-        nodes, api_answers = saved_nodes(app.session), False
+        nodes, api_answers = saved_nodes(session), False
     node = next((n for n in nodes if n.name == host.name), None)
     if node and node.boot_id == boot_id:
         return
@@ -42,7 +42,7 @@ def recognize(app: Connection, host: Machine, boot_id: str) -> None:
     ours = expected in ca_digests if ca_digests and expected else not api_answers and name.lower() == host.name
     actual = find_node(nodes, name.lower(), boot_id, ours=ours)
     if not ours or actual not in ("", host.name):
-        unless = f"if the cluster's CA was replaced: rm {path_of(app.session)}"
+        unless = f"if the cluster's CA was replaced: rm {path_of(session)}"
         if api_answers:
             check = suggest.kubectl("get node", host.name)
             unless = f"if {host.name} has just rebooted, wait until its kubelet reports; to check: {check}"

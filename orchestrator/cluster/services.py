@@ -27,8 +27,8 @@ from orchestrator.cluster.facts.services import (
 from orchestrator.cluster.inventory import save_other_hosts, saved_other_hosts
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden, BadUsage
-from orchestrator.hosts.locate import destination_of, format_destination, node_at_destination, parse_destination
 from orchestrator.kube.model import Node
+from orchestrator.transport.locate import destination_of, format_destination, node_at_destination, parse_destination
 
 if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection

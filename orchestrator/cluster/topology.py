@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster import inventory
+from orchestrator.cluster.cached import use_ssh_like
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.services import ClusterServices
 from orchestrator.cluster.services import find_services
 from orchestrator.errors import ApiError, BadUsage
-from orchestrator.hosts.locate import node_at_destination, parse_destination
 from orchestrator.kube.model import Node, NodeAddress
+from orchestrator.transport.locate import node_at_destination, parse_destination
 
 API, NAMED, SAVED, SETTINGS = "the API", "--via", inventory.SAVED, "the settings"
 EARLIER_RUN = "an earlier run"
@@ -116,7 +117,7 @@ def discover_offline(
         return replace(chosen, nodes=saved, source=SAVED)
     if runs:
         run = (with_roles or runs)[0]
-        inventory.use_ssh_like(app, run)
+        use_ssh_like(app, run)
         return replace(chosen, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
     if app.settings.service_hosts and not named:
         found = chosen.services().places.values()

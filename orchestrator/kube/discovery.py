@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import Protocol, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -13,8 +13,7 @@ from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.wire import Wire
 
-if TYPE_CHECKING:
-    from orchestrator.kube.cluster import ApiReader
+T = TypeVar("T")
 
 #: Source: API concepts, "Aggregated discovery": one document for all groups, stable since Kubernetes 1.30.
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
@@ -105,7 +104,14 @@ class _Groups(Wire):
     items: list[_Group] | None = None
 
 
-def discover(reader: ApiReader, roots: Iterable[str] = ("/api", "/apis")) -> Discovery:
+class DocumentReader(Protocol):
+    """What discovery needs of an API client."""
+
+    def document(self, path: str, kind: msgspec.json.Decoder[T], *, accept: str) -> T:
+        """Read and decode one document."""
+
+
+def discover(reader: DocumentReader, roots: Iterable[str] = ("/api", "/apis")) -> Discovery:
     """List the kinds whose objects can be listed, each once. `/api` serves the core group, `/apis` all others."""
     types: dict[tuple[str, str], ResourceType] = {}
     failed: dict[str, str] = {}

@@ -25,6 +25,9 @@ MANAGER_MAY_LAG = 1
 _VERSION = re.compile(r"^v?(\d+)\.(\d+)(?:\.(\d+))?(?:-(alpha|beta|rc)\.(\d+))?([-+].+)?")
 #: The stages of pre-releases in order; a release is later than all of them.
 _STAGES = ("alpha", "beta", "rc", "")
+#: First versions of Kubernetes. Source: changelog of 1.35 (#134298). #139121 announced the end of containerd 1.x for
+#: 1.38, but the kubelet 1.38 starts with it: `getCgroupDriverFromCRI` in `cmd/kubelet/app/server.go`.
+CGROUP_V1_FAILS, CONTAINERD_1_WARNS = (1, 35), (1, 36)
 
 
 @dataclass(frozen=True, slots=True, order=True)

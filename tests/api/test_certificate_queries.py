@@ -9,15 +9,15 @@ from types import SimpleNamespace
 import pytest
 
 from lab.api import objects
-from orchestrator.certificates import queries
-from orchestrator.certificates.copies import find_copies
-from orchestrator.certificates.facts import parse_certificates
-from orchestrator.certificates.host_api import HostSession, read_through
 from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.certificates import queries
+from orchestrator.commands.certificates.copies import find_copies
+from orchestrator.commands.certificates.facts import parse_certificates
+from orchestrator.commands.certificates.host_api import HostSession, read_through
 from orchestrator.engine.clock import SystemClock
 from orchestrator.errors import ApiError
-from orchestrator.forecast.replacements import RiskKind
-from orchestrator.forecast.survey import survey_replacements
+from orchestrator.maintenance.forecast.replacements import RiskKind
+from orchestrator.maintenance.forecast.survey import survey_replacements
 from tests.fakes.kubeadm_pki import Pair, kubeconfig_text
 
 pytestmark = pytest.mark.api

@@ -11,12 +11,12 @@ from lab.api import tier
 from lab.api.client import Client
 from orchestrator.cluster.client import this_machine
 from orchestrator.engine.clock import SystemClock
-from orchestrator.etcd.backup.repository import VerifiedSnapshot
-from orchestrator.etcd.backup.snapshot.snapshot import examine
-from orchestrator.etcd.decryption import check, facts
-from orchestrator.etcd.decryption.key_test import KeyTestResult, try_keys
-from orchestrator.etcd.decryption.samples import find_wrong_secrets
-from orchestrator.etcd.drill.temporary_server import ServerLocation
+from orchestrator.maintenance.backups.decryption import check, facts
+from orchestrator.maintenance.backups.decryption.key_test import KeyTestResult, try_keys
+from orchestrator.maintenance.backups.decryption.samples import find_wrong_secrets
+from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.snapshots.snapshot import examine
 from tests.api.test_served_real import SECRETS, Encrypting, definition, saved, served
 from tests.fakes import scripts
 from tests.fakes.encryption import NEW, OLD, configuration, provider
@@ -46,7 +46,7 @@ class Member:
 
     def ask(self, node, query, *words):
         script = f'{scripts.whole("cluster/facts/frame.sh")}etcdctl() {{ {self.client} "$@"; }}\n'
-        script += scripts.alone("etcd/decryption/list_stored.sh").replace("--limit=500", "--limit=50")
+        script += scripts.alone("maintenance/backups/decryption/list_stored.sh").replace("--limit=500", "--limit=50")
         return subprocess.run(["sh", "-c", script, "sh", *words], capture_output=True, text=True, check=True).stdout
 
 

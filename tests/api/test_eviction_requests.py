@@ -6,11 +6,11 @@ from datetime import UTC, datetime
 import pytest
 
 from lab.api import objects
-from orchestrator.drain.eviction_requests import EVICTOR
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import NullSink
 from orchestrator.kube.cluster import ApiWriter
 from orchestrator.kube.session import connect
+from orchestrator.maintenance.drain.eviction_requests import EVICTOR
 from tests.conftest import control_plane
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.time import FakeClock

@@ -8,8 +8,8 @@ import pytest
 from lab.api import objects
 from lab.api.client import collection
 from lab.api.kubelets import NEVER_READY
+from orchestrator.commands.forecast.saved_objects import GET_ALL
 from orchestrator.engine import journal
-from orchestrator.forecast.saved_objects import GET_ALL
 from tests.fakes import manifests as m
 
 pytestmark = pytest.mark.api

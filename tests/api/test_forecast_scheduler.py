@@ -14,11 +14,11 @@ from lab.api import objects
 from lab.api.client import Client
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import NullSink
-from orchestrator.forecast import drains, plan
-from orchestrator.forecast.facts import Verdict
-from orchestrator.forecast.survey import read_facts
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.session import connect
+from orchestrator.maintenance.forecast import drains, plan
+from orchestrator.maintenance.forecast.facts import Verdict
+from orchestrator.maintenance.forecast.survey import read_facts
 from tests.api.command import Command
 from tests.api.generated_clusters import CLUSTER, generate
 from tests.conftest import control_plane

@@ -9,7 +9,7 @@ from tests.fakes import scripts
 
 pytestmark = pytest.mark.api
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
-REBOOT = scripts.alone("system/reboot.sh")
+REBOOT = scripts.alone("maintenance/system/reboot.sh")
 #: Nothing ends here, and the lease is another one than that of the control plane's own controller manager.
 AROUND = """
 systemctl() { :; }

@@ -7,7 +7,7 @@ import pytest
 from lab import gobuild
 from lab.api.tier import Ports
 from lab.processes import TIED_TO_US, Daemon, wait_for
-from orchestrator.etcd.members import find_problems, parse_etcd
+from orchestrator.maintenance.etcd.members import find_problems, parse_etcd
 from tests.fakes import scripts
 from tests.fakes.certificates import Certificates
 
@@ -33,9 +33,9 @@ def test_single_member_is_healthy_and_with_two_members_the_cause_is_quoted(tmp_p
     ])  # fmt: skip
     try:
         wait_for("etcd", lambda: run("etcdctl endpoint health").returncode == 0, timeout_s=120, pause_s=0.1, remedy="")
-        alone = parse_etcd(run(scripts.alone("etcd/ask_members.sh")).stdout)
+        alone = parse_etcd(run(scripts.alone("maintenance/etcd/ask_members.sh")).stdout)
         assert run("etcdctl member add second --learner --peer-urls=http://127.0.0.1:1").returncode == 0
-        with_second = parse_etcd(run(scripts.alone("etcd/ask_members.sh")).stdout)
+        with_second = parse_etcd(run(scripts.alone("maintenance/etcd/ask_members.sh")).stdout)
     finally:
         etcd.stop()
 

@@ -7,9 +7,9 @@ import pytest
 
 from lab import gobuild, programs
 from lab.processes import run, wait_for
-from orchestrator.etcd import members
-from orchestrator.upgrade.preflight import stale_members
-from orchestrator.upgrade.read_membership import survey_membership
+from orchestrator.commands.upgrade.preflight import stale_members
+from orchestrator.commands.upgrade.read_membership import survey_membership
+from orchestrator.maintenance.etcd import members
 from tests.api.test_snapshots_real import Etcd, ended
 from tests.fakes.membership import ProcessReader
 

@@ -8,7 +8,7 @@ import pytest
 from obstore.store import AzureStore
 
 from lab import azure
-from orchestrator.etcd.backup.destinations.url import open_store
+from orchestrator.maintenance.storage.destinations.url import open_store
 from tests.api.test_stores_s3 import refused
 from tests.scenario.etcd.backup.test_stores import BIG, Contract, digest
 

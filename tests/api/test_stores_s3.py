@@ -14,8 +14,8 @@ from lab import loopback, s3
 from lab.processes import wait_for
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.errors import StoreError
-from orchestrator.etcd.backup.destinations.object_store import PART_BYTES
-from orchestrator.etcd.backup.destinations.url import open_store
+from orchestrator.maintenance.storage.destinations.object_store import PART_BYTES
+from orchestrator.maintenance.storage.destinations.url import open_store
 from tests.fakes.sources import Eventful
 from tests.scenario.etcd.backup.test_stores import BIG, Contract, digest, names_in
 

@@ -13,9 +13,9 @@ from orchestrator.cluster.facts.host import parse_at_work
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import STATE
 from orchestrator.errors import CommandTimedOut, CommandVanished, HostError, Refused
-from orchestrator.hosts import detached as product
-from orchestrator.hosts.detached import clean, run_detached
 from orchestrator.shell import script
+from orchestrator.transport import detached as product
+from orchestrator.transport.detached import clean, run_detached
 
 LONG_S = 60.0
 

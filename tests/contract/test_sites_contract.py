@@ -10,8 +10,8 @@ import pytest
 from orchestrator.cluster.client import NodeHosts, WriteClient
 from orchestrator.cluster.facts.sections import DEFINED
 from orchestrator.engine.host import STATE
-from orchestrator.hosts.detached import Unit
 from orchestrator.kube.model import Node
+from orchestrator.transport.detached import Unit
 from tests.fakes.hosts import HereAsRoot, machine
 from tests.fakes.sink import Recorder
 from tests.fakes.site import FakeSite

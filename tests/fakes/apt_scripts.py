@@ -1,7 +1,7 @@
 """The scripts and queries of hosts with apt, as the steps put them together."""
 
-from orchestrator.programs.sources import APT
-from orchestrator.upgrade.steps import RESTART_KUBELET
+from orchestrator.commands.upgrade.steps import RESTART_KUBELET
+from orchestrator.maintenance.packages.sources import APT
 
 OFFERS, PREFLIGHT = APT.offers, APT.preflight
 PREFETCH, SET_REPOSITORY, INSTALL = (APT.script(name) for name in ("prefetch", "repository", "install"))

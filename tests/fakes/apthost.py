@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from orchestrator.hosts.commands import with_timeout
+from orchestrator.transport.commands import with_timeout
 
 PARTS = (
     *(f"etc/apt/{part}" for part in ("sources.list.d", "preferences.d", "apt.conf.d", "auth.conf.d", "trusted.gpg.d")),

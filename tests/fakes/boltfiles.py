@@ -5,7 +5,7 @@ import io
 import json
 import struct
 
-from orchestrator.etcd.backup.snapshot.bbolt import fnv1a
+from orchestrator.maintenance.snapshots.bbolt import fnv1a
 
 PAGE = 4096
 MEMBER = 0x8E9E05C52164694D

@@ -5,7 +5,7 @@ import subprocess
 
 from lab import cache, host, rootfs, rpms
 from lab.processes import run
-from orchestrator.hosts.commands import with_timeout
+from orchestrator.transport.commands import with_timeout
 
 WITH_DNF_5 = "dnf5,rpm,createrepo-c,gpg,procps,curl"
 #: $1 the system, $2 a directory for what differs from it, $3 … the command

@@ -7,7 +7,7 @@ import yaml
 from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, modes
 from nacl.secret import SecretBox
 
-from orchestrator.etcd.decryption.facts import FIND_CONFIGURATION, LIST_STORED, READ_CONFIGURATION
+from orchestrator.maintenance.backups.decryption.facts import FIND_CONFIGURATION, LIST_STORED, READ_CONFIGURATION
 from tests.fakes.services import section
 
 OLD, NEW = (base64.b64encode(bytes(range(start, start + 32))).decode() for start in (200, 100))

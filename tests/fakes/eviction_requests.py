@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from orchestrator.drain.eviction_requests import EVICTOR
 from orchestrator.kube.model import EvictionRequest
 from orchestrator.kube.protocols import Evicted
+from orchestrator.maintenance.drain.eviction_requests import EVICTOR
 
 #: Until a controller acts, and until the evictor tries again.
 REACTION_S, BACKOFF_S = 0.05, 5.0

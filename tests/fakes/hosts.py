@@ -4,12 +4,12 @@ import os
 from pathlib import Path
 
 from orchestrator.engine.clock import SystemClock
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.keyring import Keyring
-from orchestrator.hosts.local import LocalTransport
-from orchestrator.hosts.machine import Machine
-from orchestrator.hosts.secrets import Secrets
-from orchestrator.hosts.ssh import ConnectionPool, SshTransport
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.keyring import Keyring
+from orchestrator.transport.local import LocalTransport
+from orchestrator.transport.machine import Machine
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.ssh import ConnectionPool, SshTransport
 
 
 class HereAsRoot(LocalTransport):

@@ -10,11 +10,11 @@ from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiNotFound
-from orchestrator.etcd.queries import ETCD
 from orchestrator.kube.model import Node, NodeAddress, PodList
-from orchestrator.node.add import steps
-from orchestrator.node.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
-from orchestrator.programs.sources import DNF
+from orchestrator.maintenance.etcd.queries import ETCD
+from orchestrator.maintenance.machines.add import steps
+from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
+from orchestrator.maintenance.packages.sources import DNF
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.time import FakeClock

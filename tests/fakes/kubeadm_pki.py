@@ -17,21 +17,21 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from orchestrator.certificates import queries
-from orchestrator.certificates.facts import CONTROLLER_MANAGER, STAGE_DIRECTORY, parse_certificates
-from orchestrator.certificates.issuing import private_pem
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.queries import CLOCK, LOOK
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.unfinished.facts import STATES
+from orchestrator.commands.certificates import queries
+from orchestrator.commands.certificates.facts import CONTROLLER_MANAGER, STAGE_DIRECTORY, parse_certificates
+from orchestrator.commands.certificates.issuing import private_pem
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnauthorized, HostUnreachable
-from orchestrator.etcd.queries import ETCD
 from orchestrator.kube import model
+from orchestrator.maintenance.etcd.queries import ETCD
+from orchestrator.maintenance.rolling.hooks import CLEAR
 from orchestrator.operations import App
 from orchestrator.shell import script
-from orchestrator.steps.hooks import CLEAR
 from tests.fakes.crash import Crash
 from tests.fakes.lease import FakeLeases
 from tests.fakes.pki_workloads import Workload, list_objects, listed_rows

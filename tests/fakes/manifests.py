@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from orchestrator.forecast.saved import ClusterFiles
-from orchestrator.forecast.survey import read_facts
+from orchestrator.commands.forecast.saved import ClusterFiles
+from orchestrator.maintenance.forecast.survey import read_facts
 
 NOW = 1_800_000_000.0
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"

@@ -5,7 +5,7 @@ import json
 import struct
 import subprocess
 
-from orchestrator.etcd import members
+from orchestrator.maintenance.etcd import members
 from orchestrator.shell import script
 from tests.fakes import boltfiles
 from tests.fakes.services import section

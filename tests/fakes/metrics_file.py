@@ -4,7 +4,7 @@ import re
 
 import msgspec
 
-from orchestrator.etcd.backup.metrics import OF_CLUSTER, OF_DESTINATION, PREFIX, Metrics
+from orchestrator.commands.etcd.backup.metrics import OF_CLUSTER, OF_DESTINATION, PREFIX, Metrics
 
 NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 LABELS = r'\{([a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\[\\"n])*"(?:,[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\\n]|\\[\\"n])*")*)\}'

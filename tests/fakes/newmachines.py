@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
+from orchestrator.commands.etcd.rebuild import steps as rebuild
+from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnreachable
-from orchestrator.etcd.queries import RESTORE_TOOL
-from orchestrator.etcd.rebuild import steps as rebuild
-from orchestrator.etcd.rebuild.facts import KUBELETS, REBUILD
+from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
 from tests.fakes.recoverysets import answer
 from tests.fakes.site_answers import without_restore_tool
 

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.unfinished.facts import STATES
+from orchestrator.commands.cluster.order import STOPPED
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiForbidden, HostUnreachable
 from orchestrator.kube.model import Answer, LeaseRenewal, NodeAddress, Toleration
 from orchestrator.operations import App
-from orchestrator.power.order import STOPPED
 from tests.fakes.cluster import FakeCluster, FakeHands
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases

@@ -1,7 +1,7 @@
 """What hosts answer to the preflight of a restore or a member replacement."""
 
-from orchestrator.etcd.preflight.facts import PREREQUISITES
-from orchestrator.etcd.restore.kubeadm_config import KUBEADM_CONFIG
+from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
+from orchestrator.commands.etcd.restore.kubeadm_config import KUBEADM_CONFIG
 from tests.fakes.services import section
 
 

@@ -7,10 +7,10 @@ import json
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.units import UNITS
-from orchestrator.etcd.embedded import EMBEDDED
-from orchestrator.etcd.queries import ETCD, ETCD_HOST
 from orchestrator.kube.model import NodeCondition
-from orchestrator.system.reboot_steps import BOOT
+from orchestrator.maintenance.etcd.embedded import EMBEDDED
+from orchestrator.maintenance.etcd.queries import ETCD, ETCD_HOST
+from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes.site import FakeSite
 from tests.fakes.site_answers import _section as section
 

@@ -6,7 +6,7 @@ import tarfile
 
 import yaml
 
-from orchestrator.etcd.backup.recovery_set import CONFIGMAPS, MANIFESTS, PKI, SHARED, TOOL
+from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, MANIFESTS, PKI, SHARED, TOOL
 from tests.fakes import boltfiles
 from tests.fakes.encryption import OLD, configuration, provider
 

@@ -3,9 +3,9 @@
 import json
 
 from orchestrator.engine.host import Completed
-from orchestrator.etcd.maintenance import ETCDCTL
-from orchestrator.etcd.queries import ETCD
-from orchestrator.node.remove.steps import KUBELET, LEFT, RESET, SERVER, START_KUBELET, STOP_API_SERVER
+from orchestrator.maintenance.etcd.member_changes import ETCDCTL
+from orchestrator.maintenance.etcd.queries import ETCD
+from orchestrator.maintenance.machines.remove.steps import KUBELET, LEFT, RESET, SERVER, START_KUBELET, STOP_API_SERVER
 from tests.fakes.site import FakeHost, FakeSite
 from tests.fakes.site_answers import ID, _section, answer
 from tests.fakes.site_world import SiteWorld

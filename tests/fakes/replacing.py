@@ -10,11 +10,11 @@ import stat
 import subprocess
 
 from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.commands.etcd.replace_member import steps as replacement
+from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
 from orchestrator.engine.host import Completed
-from orchestrator.etcd.maintenance import ETCDCTL
-from orchestrator.etcd.queries import ETCD, ETCD_HASH, ETCD_HOST
-from orchestrator.etcd.replace_member import steps as replacement
-from orchestrator.etcd.replace_member.steps import MEMBER_HOST
+from orchestrator.maintenance.etcd.member_changes import ETCDCTL
+from orchestrator.maintenance.etcd.queries import ETCD, ETCD_HASH, ETCD_HOST
 from tests.fakes.processes import told_by_pidof
 from tests.fakes.site import FakeHost, FakeSite
 from tests.fakes.site_answers import ID, _section, answer

@@ -1,7 +1,7 @@
 """Restore plans, with defaults for what a test does not care about."""
 
-from orchestrator.etcd.restore import plan as planner
-from orchestrator.etcd.restore.steps import CompareParams, StageParams
+from orchestrator.commands.etcd.restore import plan as planner
+from orchestrator.commands.etcd.restore.steps import CompareParams, StageParams
 
 
 def restore_plan(

@@ -4,8 +4,8 @@ import copy
 
 import yaml
 
-from orchestrator.upgrade.rollback.settings import ASK_ABOUT_FLAGS, READ_MANIFESTS
-from orchestrator.upgrade.rollback.steps import kept_manifest, rollback_directory
+from orchestrator.commands.upgrade.rollback.settings import ASK_ABOUT_FLAGS, READ_MANIFESTS
+from orchestrator.commands.upgrade.rollback.steps import kept_manifest, rollback_directory
 from tests.fakes.services import section
 
 #: The older binaries know every flag but this one, and only these feature gates.

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from orchestrator.hosts.commands import with_timeout
+from orchestrator.transport.commands import with_timeout
 from tests.fakes.processes import told_by_pidof
 
 # What apt-get would have to fetch.

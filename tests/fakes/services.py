@@ -1,9 +1,9 @@
 """systemd services, as hosts report them and as plans store them."""
 
 from orchestrator.cluster.facts.services import SystemdService
-from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
+from orchestrator.commands.upgrade.services.facts import HostProgram, PlacedService
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.services.facts import HostProgram, PlacedService
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
 
 
 def section(*head, text=""):

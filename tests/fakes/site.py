@@ -28,13 +28,13 @@ from orchestrator.errors import (
     Refused,
     StoreError,
 )
-from orchestrator.etcd.backup.destinations.base import part_name
-from orchestrator.etcd.backup.destinations.directory import DirectoryStore
-from orchestrator.etcd.backup.destinations.url import open_store
-from orchestrator.etcd.backup.steps import _COLLECT
-from orchestrator.etcd.backup.take_snapshot import _SAVE
 from orchestrator.kube.model import Answer, LeaseRenewal
-from orchestrator.steps.packages import host_facts
+from orchestrator.maintenance.backups.steps import _COLLECT
+from orchestrator.maintenance.backups.take_snapshot import _SAVE
+from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.storage.destinations.base import part_name
+from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
+from orchestrator.maintenance.storage.destinations.url import open_store
 from tests.fakes.apt_scripts import SET_REPOSITORY
 from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView
 from tests.fakes.crash import Life

@@ -11,14 +11,14 @@ from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.cluster.unfinished.facts import STATES
-from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
-from orchestrator.steps.package_holds import HOLDS
-from orchestrator.system.facts import INSTALLED, UPDATES
-from orchestrator.system.readiness import ACTIVITY, READINESS
-from orchestrator.system.reboot_steps import BOOT
-from orchestrator.upgrade.proxy_server import READ_PROXY_SERVER
-from orchestrator.upgrade.read_membership import MEMBERSHIP
-from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
+from orchestrator.commands.upgrade.proxy_server import READ_PROXY_SERVER
+from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
+from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
+from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
+from orchestrator.maintenance.packages.hold_steps import HOLDS
+from orchestrator.maintenance.system.facts import INSTALLED, UPDATES
+from orchestrator.maintenance.system.readiness import ACTIVITY, READINESS
+from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.encryption import encryption_answers

@@ -12,19 +12,19 @@ from functools import lru_cache
 
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.packages import KUBERNETES
-from orchestrator.etcd.backup.recovery_set import PKI
-from orchestrator.etcd.backup.snapshot.snapshot import examine
-from orchestrator.etcd.backup.steps import _COLLECT
-from orchestrator.etcd.backup.take_snapshot import _SAVE
-from orchestrator.etcd.drill.command import _COUNT_KEYS
-from orchestrator.etcd.drill.temporary_server import _MAKE_DIRECTORY
-from orchestrator.steps.hooks import CLEAR
-from orchestrator.system.package_steps import FETCH
-from orchestrator.system.package_steps import INSTALL as INSTALL_UPDATES
-from orchestrator.system.reboot_steps import REBOOT_COMMAND
-from orchestrator.upgrade.proxy_server import SET_PROXY_SERVER
-from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS
-from orchestrator.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
+from orchestrator.commands.upgrade.proxy_server import SET_PROXY_SERVER
+from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS
+from orchestrator.commands.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
+from orchestrator.maintenance.backups.drill.compare_keys import _COUNT_KEYS
+from orchestrator.maintenance.backups.drill.temporary_server import _MAKE_DIRECTORY
+from orchestrator.maintenance.backups.recovery_set import PKI
+from orchestrator.maintenance.backups.steps import _COLLECT
+from orchestrator.maintenance.backups.take_snapshot import _SAVE
+from orchestrator.maintenance.rolling.hooks import CLEAR
+from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.system.package_steps import FETCH
+from orchestrator.maintenance.system.package_steps import INSTALL as INSTALL_UPDATES
+from orchestrator.maintenance.system.reboot_steps import REBOOT_COMMAND
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem

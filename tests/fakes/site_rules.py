@@ -1,6 +1,6 @@
 """What an upgrade must never do. The rules are checked after each change to an in-memory cluster."""
 
-from orchestrator.etcd.members import quorum
+from orchestrator.maintenance.etcd.members import quorum
 from tests.fakes.site_machines import minor_of
 
 

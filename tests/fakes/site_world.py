@@ -6,19 +6,21 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.etcd.backup import monitoring
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine import runner, runs
 from orchestrator.errors import OrchestratorError
-from orchestrator.etcd.backup import command as backups
-from orchestrator.etcd.backup import monitoring, records
-from orchestrator.etcd.backup import plan as planner
-from orchestrator.etcd.backup import repository as library
-from orchestrator.etcd.backup.plan import BackupRequest
-from orchestrator.etcd.backup.records import Part, Peer, Record
 from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups import plan as planner
+from orchestrator.maintenance.backups import repository as library
+from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.snapshots.snapshot import Peer
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.records import Part, Record
 from orchestrator.operations import RunOutcome
 from orchestrator.registry import actions
-from orchestrator.upgrade.options import UpgradeOptions
-from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups

@@ -8,13 +8,14 @@ from msgspec import structs
 
 from orchestrator.cluster.facts import host as hostfacts
 from orchestrator.cluster.facts.packages import AvailablePackages
-from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
-from orchestrator.forecast.facts import NodeForecast
+from orchestrator.commands.upgrade.preflight import all_checks
+from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Taint
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.upgrade.preflight import all_checks
-from orchestrator.upgrade.preflight.facts import Severity, Situation
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.forecast.facts import NodeForecast
 
 FACTS = Path(__file__).parents[1] / "unit" / "facts" / "hosts"
 DAY = 86400.0

@@ -1,9 +1,9 @@
 """Builders for the input of `status`."""
 
+from orchestrator.commands.status.overview import StatusReport, overview
 from orchestrator.kube.model import Budget, Node, OwnerRef, Pod
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
-from orchestrator.status.overview import StatusReport, overview
 
 NOW = 1_795_000_000.0
 

@@ -6,8 +6,8 @@ from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import Completed
 from orchestrator.engine.runner import StepContext
-from orchestrator.system.facts import select
-from orchestrator.system.package_steps import read_updates
+from orchestrator.maintenance.system.facts import select
+from orchestrator.maintenance.system.package_steps import read_updates
 from tests.fakes.steps import step
 
 

@@ -2,18 +2,18 @@
 
 import msgspec
 
-from orchestrator.drain import plan as planners
-from orchestrator.drain.cordon import Cordon, RestoreScheduling, Uncordon
-from orchestrator.drain.eviction_requests import WithdrawRequests
-from orchestrator.drain.jobs import AwaitJobs
-from orchestrator.drain.moves.steps import EndMoves
-from orchestrator.drain.params import DrainParams
-from orchestrator.drain.steps import Drain
 from orchestrator.engine import journal, runner
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.steps.undo import undo as plan_undo
+from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.eviction_requests import WithdrawRequests
+from orchestrator.maintenance.drain.jobs import AwaitJobs
+from orchestrator.maintenance.drain.moves.steps import EndMoves
+from orchestrator.maintenance.drain.steps import Drain
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases, unkept

@@ -299,7 +299,7 @@ def test_downgrade_leaves_dependencies_alone(installed, mirror):
 
 def test_another_directory_is_used_if_var_tmp_is_noexec(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
-    script = scripts.whole("programs/apt/sandbox.sh") + 'echo "$dir"'
+    script = scripts.whole("maintenance/packages/apt/sandbox.sh") + 'echo "$dir"'
 
     there = host.run(script, "1.37").stdout
     hardened = host.run(script, "1.37", before="mount -t tmpfs -o noexec tmpfs /var/tmp").stdout

@@ -10,12 +10,12 @@ import pytest
 
 from orchestrator.cluster.facts.openpgp import parse_keys
 from orchestrator.cluster.facts.packages import parse_available
+from orchestrator.commands.upgrade.signing_key.command import find_renewals
+from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
+from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.signing_key.command import find_renewals
-from orchestrator.upgrade.signing_key.signatures import has_signed, is_genuine
-from orchestrator.upgrade.signing_key.steps import RenewSigningKey
 from tests.fakes import gnupg
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.apthost import AptHost, publish, repository

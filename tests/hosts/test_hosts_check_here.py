@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestrator.access import command as reach
 from orchestrator.cluster.connection import ConnectionSettings
-from orchestrator.hosts.locate import LocalLocation
-from orchestrator.hosts.secrets import Secrets
+from orchestrator.commands.hosts import command as reach
 from orchestrator.operations import App
+from orchestrator.transport.locate import LocalLocation
+from orchestrator.transport.secrets import Secrets
 from tests.fakes.sink import Recorder
 
 

@@ -12,11 +12,11 @@ import pytest
 
 from lab.processes import TIED_TO_US, wait_for
 from orchestrator.errors import HostAuthFailed, HostConnectionLost, HostKeyChanged, HostKeyUnknown, HostUnreachable
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.keyring import Keyring
-from orchestrator.hosts.known_hosts import add_keys, load
-from orchestrator.hosts.secrets import Secrets
-from orchestrator.hosts.ssh import ConnectionPool, ProxyCommandSocket
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.keyring import Keyring
+from orchestrator.transport.known_hosts import add_keys, load
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.ssh import ConnectionPool, ProxyCommandSocket
 from tests.fakes.hosts import as_oneself
 
 pytestmark = pytest.mark.sshd

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.system.facts import select
-from orchestrator.system.package_steps import read_updates
+from orchestrator.maintenance.system.facts import select
+from orchestrator.maintenance.system.package_steps import read_updates
 from tests.fakes.dnfhost import DnfHost
 from tests.fakes.updating import Node
 

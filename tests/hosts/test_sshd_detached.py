@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from orchestrator.hosts.detached import Unit
+from orchestrator.transport.detached import Unit
 from tests.fakes.hosts import as_oneself, local
 from tests.fakes.network import Wire
 

@@ -9,7 +9,7 @@ from lab import host as machine
 from lab import sshd
 from orchestrator.engine.clock import SystemClock
 from orchestrator.errors import HostLacks
-from orchestrator.hosts.detached import Unit, clean, run_detached
+from orchestrator.transport.detached import Unit, clean, run_detached
 from tests.fakes.hosts import as_oneself
 
 pytestmark = [pytest.mark.sshd, pytest.mark.root]  # the shells come from apt

@@ -15,10 +15,10 @@ import pytest
 
 from lab import sshd
 from orchestrator.errors import HostUnreachable, StoreError
-from orchestrator.etcd.backup.destinations.host import HostStore
-from orchestrator.etcd.backup.destinations.sftp import SftpStore
-from orchestrator.etcd.backup.destinations.url import open_store
-from orchestrator.hosts.sftp import SftpFiles
+from orchestrator.maintenance.storage.destinations.host import HostStore
+from orchestrator.maintenance.storage.destinations.sftp import SftpStore
+from orchestrator.maintenance.storage.destinations.url import open_store
+from orchestrator.transport.sftp import SftpFiles
 from tests.fakes.hosts import as_oneself
 from tests.fakes.sources import Eventful
 from tests.scenario.etcd.backup.test_stores import BIG, Disks, digest, names_in, small_disk

@@ -11,7 +11,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
-from orchestrator.cli.manual import pages
+from orchestrator.commands.help.manual import pages
 from tests.fakes import wire
 from tests.fakes.front import Proxy
 from tests.fakes.server import ok, said

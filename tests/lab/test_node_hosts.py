@@ -5,12 +5,12 @@ import uuid
 import pytest
 
 from lab import docker, ssh
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.detached import Unit
-from orchestrator.hosts.keyring import Keyring
-from orchestrator.hosts.process import ContainerTransport
-from orchestrator.hosts.secrets import Secrets
-from orchestrator.hosts.ssh import ConnectionPool, SshTransport
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.detached import Unit
+from orchestrator.transport.keyring import Keyring
+from orchestrator.transport.process import ContainerTransport
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.ssh import ConnectionPool, SshTransport
 from tests.fakes.hosts import machine
 from tests.lab.real import WORKER
 

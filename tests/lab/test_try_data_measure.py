@@ -15,8 +15,8 @@ import pytest
 from lab import kms, programs, progress, releasefiles, ssh
 from lab.bench.measure import at_rest, percentile, probing
 from lab.state import Shape
-from orchestrator.upgrade.try_data.command import TRY_DATA
-from orchestrator.upgrade.try_data.facts import parse_try
+from orchestrator.commands.upgrade.try_data.command import TRY_DATA
+from orchestrator.commands.upgrade.try_data.facts import parse_try
 from tests.lab import planted_data as planted
 from tests.lab.planted_data import described, pod_spec, workload
 from tests.lab.real import until

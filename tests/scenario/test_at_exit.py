@@ -4,7 +4,7 @@ import os
 import signal
 import subprocess
 
-from orchestrator.hosts.commands import write_file
+from orchestrator.transport.commands import write_file
 from tests.fakes import scripts
 
 AT_EXIT = scripts.whole("at_exit.sh")

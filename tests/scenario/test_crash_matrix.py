@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.drain.plan import uncordon
 from orchestrator.engine import journal
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted
 from orchestrator.kube.model import CordonRecord
+from orchestrator.maintenance.drain.plan import uncordon
 from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.world import World, drain

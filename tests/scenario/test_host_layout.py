@@ -5,7 +5,7 @@ import pytest
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.layouts import Layouts
 from orchestrator.engine.clock import SystemClock
-from orchestrator.hosts.detached import Unit, run_detached
+from orchestrator.transport.detached import Unit, run_detached
 from tests.fakes import scripts
 from tests.fakes.hosts import machine
 from tests.fakes.restorehost import Below

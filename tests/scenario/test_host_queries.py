@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.kubeadm import OtherData, keep_data, parse_edite
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.system.reboot_steps import BOOT
+from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes import apt_scripts, scripts
 from tests.fakes.hosts import machine
 from tests.fakes.openpgp import Signer

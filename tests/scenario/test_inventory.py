@@ -8,9 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cluster import inventory
+from orchestrator.cluster.cached import load_cached_cluster
 from orchestrator.cluster.client import ReadClient
 from orchestrator.errors import ApiUnreachable
-from orchestrator.etcd import offline
+from orchestrator.maintenance.backups import offline_etcd as offline
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.sink import Recorder
@@ -173,7 +174,7 @@ def test_single_host_is_located_through_the_saved_list(desk):
 
 
 def cached(desk, node):
-    return inventory.load_cached_cluster(desk.app, node, ApiUnreachable("no answer", remedy="wait"), desk.said.append)
+    return load_cached_cluster(desk.app, node, ApiUnreachable("no answer", remedy="wait"), desk.said.append)
 
 
 def test_only_control_plane_node_is_found_in_the_saved_list_without_any_run(desk):

@@ -21,7 +21,7 @@ def host(tmp_path):
             argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
             argv += ["-subj", subject, "-keyout", "/dev/null", "-out", f"{tmp_path}/pki/apiserver-kubelet-client.crt"]
             subprocess.run(argv, check=True, capture_output=True)
-        script = scripts.whole("steps/kubelet_access.sh").replace("/etc/kubernetes", str(tmp_path))
+        script = scripts.whole("maintenance/health/kubelet_access.sh").replace("/etc/kubernetes", str(tmp_path))
         subprocess.run(["sh", "-euc", f"PATH={tmp_path}:$PATH\n{script}kubelet_access"], check=True)
         asked = tmp_path / "asked"
         return asked.read_text() if asked.exists() else ""

@@ -7,20 +7,20 @@ import pytest
 
 from orchestrator.cluster import node_lock
 from orchestrator.cluster.connection import ConnectionSettings
-from orchestrator.drain import plan as nodes
+from orchestrator.commands.etcd.rebuild import plan as rebuild
+from orchestrator.commands.etcd.rebuild.steps import BringParams, MemberDataParams
+from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.lease import Lease
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiForbidden, Locked, Refused
-from orchestrator.etcd.backup import plan as backup
-from orchestrator.etcd.rebuild import plan as rebuild
-from orchestrator.etcd.rebuild.steps import BringParams, MemberDataParams
-from orchestrator.etcd.restore import plan as restore
 from orchestrator.kube.lease import KubeLeases
+from orchestrator.maintenance.backups import plan as backup
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.drain import plan as nodes
 from orchestrator.operations import App
-from orchestrator.steps.static_pod_steps import ControlPlane
 from tests.fakes.api import Api
 from tests.fakes.lease import FakeLeases, unkept
 from tests.fakes.restores import restore_plan

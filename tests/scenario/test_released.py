@@ -12,8 +12,8 @@ from typer.main import get_command
 from orchestrator.cli.main import app, main
 from orchestrator.engine import journal
 from orchestrator.engine.plan import Plan
-from orchestrator.etcd.backup import encryption
 from orchestrator.features import permissions
+from orchestrator.maintenance.storage import encryption
 from orchestrator.registry import actions
 from tests.fakes import wire
 from tests.fakes.api import Api

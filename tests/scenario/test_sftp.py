@@ -6,9 +6,9 @@ import pytest
 
 from orchestrator.engine.host import Completed, FileRefused, ProtocolError
 from orchestrator.errors import HostLacks, HostUnreachable, StoreError
-from orchestrator.etcd.backup.destinations.host import HostStore
-from orchestrator.etcd.backup.destinations.sftp import AccountStore, SftpStore
-from orchestrator.hosts.sftp import PIECE_BYTES, SftpFiles
+from orchestrator.maintenance.storage.destinations.host import HostStore
+from orchestrator.maintenance.storage.destinations.sftp import AccountStore, SftpStore
+from orchestrator.transport.sftp import PIECE_BYTES, SftpFiles
 
 STATUS, HANDLE, DATA, NAME, ATTRS = 101, 102, 103, 104, 105
 

@@ -15,7 +15,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.errors import ApiUnreachable, BadUsage
-from orchestrator.hosts.locate import MINIKUBE, ContainerLocation, SshLocation, node_at_destination
+from orchestrator.transport.locate import MINIKUBE, ContainerLocation, SshLocation, node_at_destination
 from tests.fakes.sink import Recorder
 
 DOWN = ApiUnreachable("no answer", remedy="wait")

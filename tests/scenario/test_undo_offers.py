@@ -6,16 +6,16 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import explain, main
-from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
+from orchestrator.commands.etcd.replace_member import steps as members
+from orchestrator.commands.upgrade.rollback.steps import KubeadmSettingsParams
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
-from orchestrator.etcd.replace_member import steps as members
 from orchestrator.kube.model import CordonRecord
-from orchestrator.playbook.steps import CommandParams
-from orchestrator.steps.hooks import TidyParams
-from orchestrator.upgrade.rollback.steps import KubeadmSettingsParams
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.playbooks.steps import CommandParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
 from tests.fakes.power import PowerApp, PowerCluster
 from tests.fakes.time import FakeClock
 

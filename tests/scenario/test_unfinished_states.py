@@ -9,18 +9,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.certificates.facts import ADMIN_CONF
 from orchestrator.cli.main import main
 from orchestrator.cluster.unfinished import facts
 from orchestrator.cluster.unfinished.check import IGNORE_VARIABLE, read_states, refuse_unfinished
 from orchestrator.cluster.unfinished.facts import STATES, UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
+from orchestrator.commands.certificates.facts import ADMIN_CONF
+from orchestrator.commands.cluster.order import STOPPED
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import BadUsage, HostUnreachable, Refused
-from orchestrator.power.order import STOPPED
-from orchestrator.steps.hooks import TidyParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
 from tests.fakes import scripts
 from tests.fakes.application import SiteApp, SiteApps
 from tests.fakes.kubeadm_pki import PkiApp, PkiCluster
@@ -268,7 +268,7 @@ def host(tmp_path):
     ("plan", "state"), [("cluster-stop", UnfinishedState.STOPPED), (RUN, UnfinishedState.RESTORING)]
 )
 def test_held_unit_is_a_state_until_the_hold_is_removed(host, plan, state):
-    units = f"plan={plan} units=kubelet=kubelet\n{scripts.whole('steps/static_pod_units.sh')}"
+    units = f"plan={plan} units=kubelet=kubelet\n{scripts.whole('maintenance/components/static_pod_units.sh')}"
 
     host.run(f"{units}hold kubelet")
     held = host.states()
@@ -284,9 +284,9 @@ def test_manifest_that_a_restore_moved_is_a_state(host):
 
 
 def test_stage_of_a_ca_replacement_is_a_state_until_it_is_removed(host):
-    host.run(f"echo cluster.new YQ== | ( {scripts.whole('certificates/create_stage.sh')} )", "trust")
+    host.run(f"echo cluster.new YQ== | ( {scripts.whole('commands/certificates/create_stage.sh')} )", "trust")
     staged = host.states()
-    host.run(scripts.whole("certificates/remove_stage.sh"))
+    host.run(scripts.whole("commands/certificates/remove_stage.sh"))
 
     assert (staged, host.states()) == ([UnfinishedState.REPLACING_CA], [])
 

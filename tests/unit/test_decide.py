@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestrator.drain.cordon import Cordon, RestoreScheduling, Uncordon
-from orchestrator.drain.steps import Drain
 from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.maintenance.drain.steps import Drain
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
 from tests.fakes.steps import step
 
 CORDON, UNCORDON, RESTORE = Cordon(), Uncordon(), RestoreScheduling()

@@ -13,14 +13,14 @@ import yaml
 
 from lab import output_page
 from orchestrator.cluster.connection import DryRun
-from orchestrator.drain.unmanaged import PodOutcome, UnmanagedKind
+from orchestrator.commands.doctor.checks import Level
+from orchestrator.commands.status.overview import EtcdHealth
 from orchestrator.engine.journal import STATES
-from orchestrator.etcd.backup import records
 from orchestrator.kube.versions import Skew
+from orchestrator.maintenance.eviction.unmanaged import PodOutcome, UnmanagedKind
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.storage import records
 from orchestrator.output import API_VERSION
-from orchestrator.status.checks import Level
-from orchestrator.status.overview import EtcdHealth
-from orchestrator.upgrade.preflight.facts import Severity
 from tests.fakes import steps
 
 ROOT = Path(__file__).parents[2]

@@ -10,9 +10,10 @@ import typer
 from lab.versions import KUBERNETES
 from orchestrator.cli.main import app
 from orchestrator.cli.settings_file import settings
-from orchestrator.etcd.backup import metrics, retention
-from orchestrator.etcd.backup.destinations import object_store
-from orchestrator.status import checks as checkup
+from orchestrator.commands.doctor import checks as checkup
+from orchestrator.commands.etcd.backup import metrics
+from orchestrator.maintenance.storage import retention
+from orchestrator.maintenance.storage.destinations import object_store
 
 ROOT = Path(__file__).parents[2]
 PAGES = {

@@ -12,8 +12,8 @@ MAY_NAME_DEFAULTS = (
     "cluster/facts/layout.sh",
     "cluster/facts/describe_layout.sh",
     "cluster/facts/authorities.sh",
-    "certificates/describe_host.sh",
-    "node/remove/list_left.sh",
+    "commands/certificates/describe_host.sh",
+    "maintenance/machines/remove/list_left.sh",
     "node/add/",
     "etcd/rebuild/",
 )

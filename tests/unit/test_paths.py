@@ -5,8 +5,8 @@ import stat
 
 import pytest
 
+from orchestrator.commands.etcd.backup.metrics import Metrics, update
 from orchestrator.errors import StoreError
-from orchestrator.etcd.backup.metrics import Metrics, update
 from orchestrator.paths import replace_file
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.drain import plan as nodes
-from orchestrator.drain.params import DrainParams
 from orchestrator.engine.plan import Plan
+from orchestrator.maintenance.drain import plan as nodes
+from orchestrator.maintenance.eviction.params import DrainParams
 from tests.fakes.steps import KINDS
 
 KEPT = Path(__file__).parent / "plans"

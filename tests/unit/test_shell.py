@@ -5,7 +5,9 @@ from tests.fakes import scripts
 
 
 def test_sourced_file_is_inlined_once_at_its_first_use(tmp_path):
-    (tmp_path / "run.sh").write_text("plan=$1\n. ./at_exit.sh; . ./steps/kubelet.sh\nhalt\n. ./at_exit.sh\n")
+    (tmp_path / "run.sh").write_text(
+        "plan=$1\n. ./at_exit.sh; . ./maintenance/components/kubelet.sh\nhalt\n. ./at_exit.sh\n"
+    )
 
     text = script(str(tmp_path / "module.py"), "run.sh")
 

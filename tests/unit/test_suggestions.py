@@ -11,7 +11,7 @@ import orchestrator
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.help_layout import old_spellings
 from orchestrator.cli.main import app
-from orchestrator.cli.manual import pages
+from orchestrator.commands.help.manual import pages
 from orchestrator.features import features
 
 ROOT = get_command(app)

@@ -12,7 +12,7 @@ if [ "${pid:-0}" != 0 ] && exe=$(readlink "/proc/$pid/exe"); then
   head running "$exe"; "/proc/$pid/exe" --version 2>/dev/null | body
   ask arguments tr '\0' '\n' < "/proc/$pid/cmdline"
 fi
-. ./programs/installed.sh
+. ./maintenance/packages/installed.sh
 for file in /etc/kubernetes/manifests/*.yaml; do
   if [ -f "$file" ]; then head manifest "$file"; body < "$file"; fi
 done

@@ -2,7 +2,7 @@
 
 import shlex
 
-from orchestrator.certificates.facts import parse_certificates
+from orchestrator.commands.certificates.facts import parse_certificates
 from tests.fakes.kubeadm_pki import DAY_S, KUBELET, MANIFESTS, embedded
 
 RENEW, REPLACE = ("certificates", "renew", "--yes"), ("certificates", "replace-ca", "--yes")

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.certificates.facts import ADMIN_CONF
 from orchestrator.cli.main import main
+from orchestrator.commands.certificates.facts import ADMIN_CONF
 from tests.fakes.kubeadm_pki import PkiApp
 
 pytest.register_assert_rewrite("tests.scenario.certificates.checks")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.certificates.facts import parse_certificates
+from orchestrator.commands.certificates.facts import parse_certificates
 from tests.fakes.crash import Crash
 from tests.fakes.kubeadm_pki import KUBELET, PKI, Pair, PkiCluster
 from tests.scenario.certificates.checks import REPLACE, assert_replaced, files_of, last_command

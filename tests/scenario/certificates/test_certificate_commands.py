@@ -7,7 +7,7 @@ import stat
 import pytest
 from cryptography import x509
 
-from orchestrator.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, parse_certificates
+from orchestrator.commands.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, parse_certificates
 from tests.fakes.crash import Crash
 from tests.fakes.kubeadm_pki import (
     CLIENT,

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.certificates import queries
-from orchestrator.certificates.facts import parse_host_certificates
 from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.certificates import queries
+from orchestrator.commands.certificates.facts import parse_host_certificates
 from orchestrator.shell import script
 from tests.fakes.kubeadm_pki import CLIENT, KUBELET, PKI, Pair, PkiCluster, encoded
 from tests.fakes.rootedhost import RootedHost

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.certificates.facts import ADMIN_CONF
+from orchestrator.commands.certificates.facts import ADMIN_CONF
 from tests.fakes.kubeadm_pki import CLIENT, MANIFESTS, PKI, PkiCluster
 from tests.scenario.certificates.checks import RENEW, REPLACE, days_left
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from orchestrator.drain import plan as planners
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted
 from orchestrator.kube.model import NodeCondition
+from orchestrator.maintenance.drain import plan as planners
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.world import World, cordon, drain
 

@@ -4,9 +4,9 @@ import pytest
 
 from orchestrator.cli.main import explain
 from orchestrator.cli.output import write_stderr
-from orchestrator.drain import plan as planners
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import CordonRecord
+from orchestrator.maintenance.drain import plan as planners
 from orchestrator.output.console import Lines
 from tests.fakes.application import SiteApps
 from tests.fakes.forecasts import DEFAULTS

@@ -4,11 +4,11 @@ from contextlib import suppress
 
 import pytest
 
-from orchestrator.drain import plan as planners
-from orchestrator.drain.moves.mover import MOVES
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiForbidden, GoalNotReached, Interrupted, Refused
 from orchestrator.kube.model import PodChange
+from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.moves.mover import MOVES
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.world import World
 from tests.fakes.world import drain as plain_drain

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.moves.mover import MOVES
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.protocols import Denied
+from orchestrator.maintenance.drain.moves.mover import MOVES
 from tests.fakes.crash import Crash, Death, Life
 from tests.scenario.drain.test_moves import (
     drain,

@@ -4,9 +4,6 @@ from itertools import pairwise
 
 import pytest
 
-from orchestrator.drain import plan as planners
-from orchestrator.drain.budgets import ONE_BUDGET
-from orchestrator.drain.steps import Drain
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.engine.plan import Blocked, Needed
 from orchestrator.engine.stopping import Stop
@@ -21,6 +18,9 @@ from orchestrator.errors import (
 )
 from orchestrator.kube.model import Budget, PodChange, Toleration
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Gone, TryLater
+from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.steps import Drain
+from orchestrator.maintenance.eviction.budgets import ONE_BUDGET
 from tests.fakes.crash import Life
 from tests.fakes.world import cordon, drain
 

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.etcd.backup.take_snapshot import _SAVE
-from orchestrator.etcd.hosts import parse_host
-from orchestrator.etcd.maintenance import _DEFRAGMENT, ETCDCTL
-from orchestrator.etcd.members import parse_etcd
-from orchestrator.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST, RESTORE_TOOL
+from orchestrator.commands.etcd.steps import _DEFRAGMENT
+from orchestrator.maintenance.backups.take_snapshot import _SAVE
+from orchestrator.maintenance.etcd.hosts import parse_host
+from orchestrator.maintenance.etcd.member_changes import ETCDCTL
+from orchestrator.maintenance.etcd.members import parse_etcd
+from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST, RESTORE_TOOL
 from tests.fakes.processes import HASH, UUID, ProcessTable
 
 FACTS = Path(__file__).parents[2] / "unit/facts/etcd"

@@ -11,18 +11,18 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cluster import topology
+from orchestrator.commands.etcd import output as report
+from orchestrator.commands.status import command as surveys
+from orchestrator.commands.status.overview import NewestBackup
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.errors import ApiNotFound, ApiUnreachable, BackupError, HostError, Refused
-from orchestrator.etcd import offline
-from orchestrator.etcd import output as report
-from orchestrator.etcd import status as etcds
-from orchestrator.etcd.backup.records import Peer
-from orchestrator.etcd.drill.temporary_server import ServerLocation, resolve_location
 from orchestrator.kube.model import Node
-from orchestrator.status import command as surveys
-from orchestrator.status.overview import NewestBackup
+from orchestrator.maintenance.backups import offline_etcd as offline
+from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation, resolve_location
+from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.snapshots.snapshot import Peer
 from tests.fakes.site_world import Desk
 
 SERVER = "https://api.example.org:6443"

@@ -3,7 +3,7 @@
 import base64
 import time
 
-from orchestrator.etcd.preflight.facts import PREREQUISITES, api_check_obstacles
+from orchestrator.commands.etcd.preflight.facts import PREREQUISITES, api_check_obstacles
 from tests.fakes.certificates import Certificates
 from tests.fakes.rootedhost import RootedHost
 

@@ -10,9 +10,9 @@ import pytest
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.queries import API
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.etcd import queries
-from orchestrator.etcd.hosts import manifests_to_put_back, parse_host
-from orchestrator.etcd.restore.steps import CollectManifests
+from orchestrator.commands.etcd.restore.steps import CollectManifests
+from orchestrator.maintenance.etcd import queries
+from orchestrator.maintenance.etcd.hosts import manifests_to_put_back, parse_host
 from tests.fakes.processes import ProcessTable
 
 REPOSITORY = "registry.k8s.io/etcd"

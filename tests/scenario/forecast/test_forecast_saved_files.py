@@ -12,9 +12,9 @@ import pytest
 import yaml
 
 from orchestrator.cli.main import main
-from orchestrator.forecast.saved import read_files
-from orchestrator.resources import read_content
-from orchestrator.resources.files import ExportWriter
+from orchestrator.commands.forecast.saved import read_files
+from orchestrator.maintenance.manifests import read_content
+from orchestrator.maintenance.manifests.files import ExportWriter
 from tests.fakes import manifests as m
 
 WEBHOOKS = "admissionregistration.k8s.io/v1"

@@ -8,20 +8,20 @@ from types import SimpleNamespace
 import paramiko
 import pytest
 
-from orchestrator.access import command as reach
-from orchestrator.access import output
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.hosts import command as reach
+from orchestrator.commands.hosts import output
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import HostCheck
 from orchestrator.errors import ApiUnreachable, BadUsage, HostKeyChanged, HostUnreachable
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.known_hosts import HostKey, key_states, parse
-from orchestrator.hosts.locate import ContainerLocation, SshLocation
-from orchestrator.hosts.pool import HostPool
-from orchestrator.hosts.secrets import Secrets
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.operations import App
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.known_hosts import HostKey, key_states, parse
+from orchestrator.transport.locate import ContainerLocation, SshLocation
+from orchestrator.transport.pool import HostPool
+from orchestrator.transport.secrets import Secrets
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.hosts import settings

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.errors import HostLacks, HostUnreachable
-from orchestrator.hosts.process import ContainerTransport
+from orchestrator.transport.process import ContainerTransport
 from tests.fakes.hosts import machine
 from tests.fakes.time import FakeClock
 

@@ -8,9 +8,9 @@ import paramiko
 import pytest
 
 from orchestrator.engine.clock import SystemClock
-from orchestrator.hosts import detached
-from orchestrator.hosts.detached import Unit, run_detached
 from orchestrator.shell import script
+from orchestrator.transport import detached
+from orchestrator.transport.detached import Unit, run_detached
 from tests.fakes.hosts import HereAsRoot, local, machine, over_ssh, settings
 from tests.fakes.sshd import FakeSshd
 

@@ -5,8 +5,8 @@ import threading
 import time
 from types import SimpleNamespace
 
-from orchestrator.hosts import process, ssh_channel
-from orchestrator.hosts.output import CommandOutput
+from orchestrator.transport import process, ssh_channel
+from orchestrator.transport.output import CommandOutput
 
 FAR_S = 30.0
 

@@ -4,8 +4,8 @@ import platform
 
 import pytest
 
-from orchestrator.hosts.local import is_this_machine, login_transport, may_work_here
 from orchestrator.kube.model import Node, NodeAddress
+from orchestrator.transport.local import is_this_machine, login_transport, may_work_here
 from tests.fakes.hosts import machine
 
 BOOT = "0a1b2c3d-0000-4000-8000-000000000001"

@@ -5,8 +5,8 @@ import tracemalloc
 import pytest
 
 from orchestrator.engine.clock import SystemClock
-from orchestrator.hosts.detached import KEEP_BYTES, Unit, run_detached
-from orchestrator.hosts.output import CommandOutput
+from orchestrator.transport.detached import KEEP_BYTES, Unit, run_detached
+from orchestrator.transport.output import CommandOutput
 from tests.fakes.hosts import local
 
 #: 100 MB, in lines of 1000.

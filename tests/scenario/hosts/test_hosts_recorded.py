@@ -10,12 +10,12 @@ from orchestrator.cluster.client import NodeHosts, WriteClient
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import BadUsage, CommandTimedOut, HostError
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.locate import ContainerLocation, SshLocation
-from orchestrator.hosts.pool import HostPool
-from orchestrator.hosts.recorded import RecordingHost
-from orchestrator.hosts.secrets import Secrets
 from orchestrator.kube.model import Node
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.locate import ContainerLocation, SshLocation
+from orchestrator.transport.pool import HostPool
+from orchestrator.transport.recorded import RecordingHost
+from orchestrator.transport.secrets import Secrets
 from tests.fakes.hosts import local
 from tests.fakes.sink import Recorder
 

@@ -6,9 +6,9 @@ import shutil
 import pytest
 
 from orchestrator.errors import HostAuthFailed
-from orchestrator.hosts.commands import Sudo
-from orchestrator.hosts.local import LocalTransport
-from orchestrator.hosts.secrets import Secrets
+from orchestrator.transport.commands import Sudo
+from orchestrator.transport.local import LocalTransport
+from orchestrator.transport.secrets import Secrets
 from tests.fakes.hosts import machine
 
 LONG_S = 30.0

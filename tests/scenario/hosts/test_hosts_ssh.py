@@ -17,11 +17,11 @@ from orchestrator.errors import (
     HostLacks,
     HostUnreachable,
 )
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.keyring import Keyring
-from orchestrator.hosts.output import CommandOutput
-from orchestrator.hosts.secrets import Secrets
-from orchestrator.hosts.ssh import ConnectionPool, SshTransport
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.keyring import Keyring
+from orchestrator.transport.output import CommandOutput
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.ssh import ConnectionPool, SshTransport
 from tests.fakes.hosts import local, machine, over_ssh, settings
 from tests.fakes.sshd import FakeSshd
 from tests.fakes.time import FakeClock

@@ -8,7 +8,7 @@ from urllib3.exceptions import ReadTimeoutError
 from orchestrator.errors import ApiUnreachable
 from orchestrator.kube import replicas, watch
 from orchestrator.kube.wire import NodeObject
-from orchestrator.runs.recorder import AvailabilityRecorder
+from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
 from tests.fakes import wire
 from tests.fakes.server import PATIENCE_S, HangUp, Stream, ok, page, said
 

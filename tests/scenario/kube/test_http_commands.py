@@ -19,7 +19,6 @@ import yaml
 from lab import output_page
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
-from orchestrator.drain import plan as planners
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.journal import Journal, read
@@ -28,6 +27,7 @@ from orchestrator.errors import Interrupted, Locked, Refused
 from orchestrator.features import permissions
 from orchestrator.kube.lease import NAME
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.drain import plan as planners
 from orchestrator.operations import App
 from tests.fakes import steps, wire
 from tests.fakes.api import AUTOSCALER, FORECAST, LEASES, Api

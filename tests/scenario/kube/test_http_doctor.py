@@ -8,6 +8,8 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.doctor import command as doctor
+from orchestrator.commands.doctor.checks import Level
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.journal import Journal
@@ -15,8 +17,6 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.features import permissions
 from orchestrator.operations import App
-from orchestrator.status import doctor
-from orchestrator.status.checks import Level
 from orchestrator.text import NAMES
 from tests.fakes.api import REVIEWS, Api
 from tests.fakes.certificates import Certificates

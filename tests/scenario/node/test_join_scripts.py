@@ -4,7 +4,7 @@ import tarfile
 
 import pytest
 
-from orchestrator.node.add.steps import JOIN, UNDO
+from orchestrator.maintenance.machines.add.steps import JOIN, UNDO
 from tests.fakes.rootedhost import RootedHost
 
 PROGRAMS = ("kubeadm", "systemctl", "dpkg", "dpkg-query", "apt-mark", "apt-get", "swapon", "sync")

@@ -4,13 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.commands.node.lost.command import describe, etcd_advice, etcd_member, prepare, return_advice
+from orchestrator.commands.node.lost.plan import mark_lost, return_to_service
+from orchestrator.commands.node.lost.steps import FollowParams
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.model import CordonRecord, NodeCondition, Taint
-from orchestrator.node.lost.command import describe, etcd_advice, etcd_member, prepare, return_advice
-from orchestrator.node.lost.facts import OUT_OF_SERVICE
-from orchestrator.node.lost.plan import mark_lost, return_to_service
-from orchestrator.node.lost.steps import FollowParams
+from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.rancher import SERVER, lay_out

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.node.add.facts import KUBELET_FLAGS, MACHINE, parse_flags, parse_machine
+from orchestrator.maintenance.machines.add.facts import KUBELET_FLAGS, MACHINE, parse_flags, parse_machine
 from tests.fakes.rootedhost import RootedHost
 
 #: Vagrant's first network is the same on all machines: only the second one leads to the others.

@@ -15,10 +15,10 @@ from orchestrator.engine.plan import Blocked, Done
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import BadUsage, CommandFailed, Refused
 from orchestrator.kube.model import NodeAddress, OwnerRef, Pod
-from orchestrator.node.add.command import AddOptions, prepare
-from orchestrator.node.add.plan import AddRequest, undo
-from orchestrator.node.replace.command import find_machines
-from orchestrator.node.replace.machines import Machines
+from orchestrator.maintenance.machines.add.command import AddOptions, prepare
+from orchestrator.maintenance.machines.add.plan import AddRequest, undo
+from orchestrator.maintenance.machines.replace.command import find_machines
+from orchestrator.maintenance.rolling.machines import Machines
 from tests.fakes.certificates import Certificates
 from tests.fakes.joining import BARE, Joining, node, offers
 from tests.fakes.terminal import on_terminal

@@ -9,10 +9,10 @@ import pytest
 from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
 from orchestrator.engine.plan import Done
 from orchestrator.errors import CommandFailed, Refused
-from orchestrator.node.lost.facts import OUT_OF_SERVICE
-from orchestrator.node.remove import command as removals
-from orchestrator.node.remove.plan import RemoveRequest
-from orchestrator.steps.undo import undo as plan_undo
+from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE
+from orchestrator.maintenance.machines.remove import command as removals
+from orchestrator.maintenance.machines.remove.plan import RemoveRequest
+from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample

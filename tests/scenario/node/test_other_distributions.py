@@ -3,9 +3,9 @@
 import pytest
 
 from orchestrator.errors import Refused
-from orchestrator.node.add import command as add
-from orchestrator.node.remove import command as remove
-from orchestrator.node.remove.plan import RemoveRequest
+from orchestrator.maintenance.machines.add import command as add
+from orchestrator.maintenance.machines.remove import command as remove
+from orchestrator.maintenance.machines.remove.plan import RemoveRequest
 from tests.fakes.rancher import ETCD_ONLY, SERVER, lay_out
 from tests.fakes.site_world import Desk
 from tests.fakes.world import FLAGS

@@ -4,7 +4,7 @@ import tomllib
 
 import pytest
 
-from orchestrator.node.add.steps import PREPARE, SETTINGS, UNDO
+from orchestrator.maintenance.machines.add.steps import PREPARE, SETTINGS, UNDO
 from tests.fakes.rootedhost import RootedHost
 
 #: Kubernetes as the host's own apt sources offer it.

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from orchestrator.node.remove.steps import RESET
+from orchestrator.maintenance.machines.remove.steps import RESET
 
 PLACES = ("/etc/kubernetes", "/etc/cni", "/var/lib/kubelet", "/var/lib/cni", "/sys/class/net")
 RULES = r"""*nat

@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.commands.cluster.order import LEFT_OUT
 from orchestrator.kube.model import CordonRecord, PersistentVolume, PodStorage, StorageKind
 from orchestrator.kube.protocols import Denied
-from orchestrator.power.order import LEFT_OUT
 from tests.fakes.certificates import Certificates
 from tests.fakes.crash import Crash, Life
 from tests.fakes.power import PowerApp, PowerCluster

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.steps.stage_files import IMPORT_IMAGE
-from orchestrator.upgrade.steps import RUN_KUBEADM
+from orchestrator.commands.upgrade.steps import RUN_KUBEADM
+from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE
 from tests.fakes import scripts
 from tests.fakes.rootedhost import RootedHost
 
@@ -12,7 +12,7 @@ SERVER, PAUSE, ETCD = (f"registry.k8s.io/{name}" for name in ("kube-apiserver:v1
 CONTAINERD_1 = '    sandbox_image = "{pause}"\n      snapshotter = "native"\n      snapshotter = ""\n'
 CONTAINERD_2 = "    snapshotter = 'native'\n      sandbox = '{pause}'\n      sandboxer = 'podsandbox'\n"
 KIND_PAUSE = "registry.k8s.io/pause:3.10"
-PULL = scripts.whole("upgrade/try_data/pull_images.sh")
+PULL = scripts.whole("commands/upgrade/try_data/pull_images.sh")
 
 
 def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_PAUSE, crictl=True):

@@ -14,7 +14,7 @@ import pytest
 
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.versions import parse
-from orchestrator.programs.files.locations import ReleaseFiles
+from orchestrator.maintenance.packages.files.locations import ReleaseFiles
 
 NEW = parse("1.37.2")
 BIN = "v1.37.2/bin/linux/amd64"

@@ -10,9 +10,9 @@ import pytest
 from orchestrator.cluster.facts.host import parse_host
 from orchestrator.engine.plan import Blocked, Done, Needed, Step
 from orchestrator.errors import Refused
-from orchestrator.programs.files.facts import ImageArchive, ProgramFile
-from orchestrator.programs.sources import FILES
-from orchestrator.steps.stage_files import StageFiles, StageFilesParams
+from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
+from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.packages.staging_steps import StageFiles, StageFilesParams
 from tests.fakes import hosts, scripts
 
 OLD, NEW, NEWER = "v1.36.3", "v1.37.2", "v1.38.1"
@@ -67,7 +67,9 @@ class PlainHost:
         return self.run(FILES.install(), "", "", f"kubelet={version[1:]}-*")
 
     def facts(self):
-        return parse_host("n1", self.run(scripts.whole("programs/files/installed.sh") + "installed_by_files").stdout)
+        return parse_host(
+            "n1", self.run(scripts.whole("maintenance/packages/files/installed.sh") + "installed_by_files").stdout
+        )
 
     @property
     def version(self):

@@ -1,8 +1,8 @@
 """A copy gets production's patch version, also where kind has no node image for it."""
 
-from orchestrator.rehearse import copy_plan
-from orchestrator.rehearse.copy import ClusterCopy
-from orchestrator.rehearse.production import CONTROL_PLANE, Production, ProductionNode
+from orchestrator.commands.rehearse import copy_plan
+from orchestrator.commands.rehearse.copy import ClusterCopy
+from orchestrator.commands.rehearse.production import CONTROL_PLANE, Production, ProductionNode
 from tests.fakes.time import FakeClock
 
 

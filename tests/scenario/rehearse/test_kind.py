@@ -2,8 +2,8 @@
 
 import pytest
 
+from orchestrator.commands.rehearse.kind import KindCluster
 from orchestrator.errors import CommandFailed
-from orchestrator.rehearse.kind import KindCluster
 
 #: Source: podman 4.3 with the settings of Debian.
 PODMAN = """\

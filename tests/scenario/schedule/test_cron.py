@@ -5,9 +5,9 @@ from datetime import datetime
 
 import pytest
 
+from orchestrator.commands.schedule.cron import Cron
+from orchestrator.commands.schedule.job import Job
 from orchestrator.errors import BadUsage, CommandFailed, Refused
-from orchestrator.schedule.cron import Cron
-from orchestrator.schedule.job import Job
 
 ARGV = ("/usr/bin/printf", "%s|", "it's $HOME", "50%")
 OTHERS = b"MAILTO=ops\r\n# caf\xe9\n0 1 * * * orchestrator play /srv/100%\n"

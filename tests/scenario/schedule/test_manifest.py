@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from orchestrator import features
+from orchestrator.commands.schedule.manifest import USER
 from orchestrator.kube import kubeconfig, permissions
-from orchestrator.schedule.manifest import USER
 
 TOP = Path(__file__).parents[3]
 AT = ("--at", "sun,mon 02:05", "--image", "registry.example.com/orchestrator:1.0")

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from orchestrator.commands.schedule.cli import refuse_cache, replace_schedule, visible_to
+from orchestrator.commands.schedule.cron import Cron
+from orchestrator.commands.schedule.job import Job
+from orchestrator.commands.schedule.systemd import Systemd
 from orchestrator.errors import CommandFailed, Refused
-from orchestrator.schedule.cli import refuse_cache, replace_schedule, visible_to
-from orchestrator.schedule.cron import Cron
-from orchestrator.schedule.job import Job
-from orchestrator.schedule.systemd import Systemd
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.terminal import on_terminal

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from orchestrator.commands.schedule.job import Job, weekly
+from orchestrator.commands.schedule.systemd import Systemd, home_hint, on_calendar
 from orchestrator.errors import BadUsage, CommandFailed, Refused
-from orchestrator.schedule.job import Job, weekly
-from orchestrator.schedule.systemd import Systemd, home_hint, on_calendar
 
 ARGV = ("/opt/my tools/python", "-m", "orchestrator", "play", "/srv/night.yaml", '--var=cost="5$ or 50%"', "--yes")
 JOB = Job("/srv/night.yaml", "daily 02:00", ARGV, "/srv/100%", {"HOME": "/root", "KUBECONFIG": "/etc/a b:/etc/$c"})

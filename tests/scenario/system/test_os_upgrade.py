@@ -7,11 +7,12 @@ import pytest
 
 from orchestrator.cluster.client import FRESH_S
 from orchestrator.errors import GoalNotReached, Refused
-from orchestrator.node.replace.machines import Machines
-from orchestrator.system.command import HostOptions, HostWork, SystemOptions, prepare
-from orchestrator.system.facts import HostUpdates, UpdateSelection
-from orchestrator.system.output import document, release_warnings, text
-from orchestrator.system.plan import HostTask, RebootPolicy
+from orchestrator.maintenance.rolling.machines import Machines
+from orchestrator.maintenance.system.command import HostWork, prepare
+from orchestrator.maintenance.system.facts import HostUpdates, UpdateSelection
+from orchestrator.maintenance.system.options import HostOptions, RebootPolicy, SystemOptions
+from orchestrator.maintenance.system.output import document, release_warnings, text
+from orchestrator.maintenance.system.plan import HostTask
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import At, Desk
 from tests.fakes.world import FLAGS

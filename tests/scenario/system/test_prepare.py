@@ -8,10 +8,10 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.reboot import BOOT_ID
 from orchestrator.errors import HostUnreachable, Refused
-from orchestrator.system.command import HostOptions, SystemOptions, prepare, read_work
-from orchestrator.system.facts import UpdateSelection
-from orchestrator.system.output import USUAL_DOWNTIME, text
-from orchestrator.system.plan import RebootPolicy
+from orchestrator.maintenance.system.command import prepare, read_work
+from orchestrator.maintenance.system.facts import UpdateSelection
+from orchestrator.maintenance.system.options import HostOptions, RebootPolicy, SystemOptions
+from orchestrator.maintenance.system.output import USUAL_DOWNTIME, text
 from tests.fakes.site_world import Desk
 from tests.fakes.world import FLAGS
 

@@ -6,8 +6,8 @@ import pytest
 
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.errors import GoalNotReached, Refused
-from orchestrator.system.plan import RebootPolicy
-from orchestrator.upgrade.preflight.all_checks import unaccepted
+from orchestrator.maintenance.findings import unaccepted
+from orchestrator.maintenance.system.options import RebootPolicy
 from tests.fakes.rancher import API_ONLY, ETCD_ONLY, SERVER, lay_out
 from tests.fakes.site_machines import EVER_S
 from tests.fakes.site_world import At, Desk

@@ -8,9 +8,9 @@ import pytest
 from orchestrator.engine.plan import Blocked, Done
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, Refused
-from orchestrator.system.command import SystemOptions
-from orchestrator.system.plan import HostTask, system
-from orchestrator.system.reboot_steps import Reboot
+from orchestrator.maintenance.system.options import SystemOptions
+from orchestrator.maintenance.system.plan import HostTask, system
+from orchestrator.maintenance.system.reboot_steps import Reboot
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.steps import step

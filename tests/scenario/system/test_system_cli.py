@@ -2,12 +2,12 @@
 
 import pytest
 
+from orchestrator.cli.host_maintenance import last_lines
 from orchestrator.cli.main import main
+from orchestrator.maintenance.system.command import HostWork
+from orchestrator.maintenance.system.output import result
+from orchestrator.maintenance.system.plan import HostTask
 from orchestrator.operations import RunOutcome
-from orchestrator.system.cli import last_lines
-from orchestrator.system.command import HostWork
-from orchestrator.system.output import result
-from orchestrator.system.plan import HostTask
 from tests.fakes.application import SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.terminal import ROWS, on_terminal

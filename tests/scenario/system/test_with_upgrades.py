@@ -4,7 +4,7 @@ from contextlib import suppress
 
 import pytest
 
-from orchestrator.system.plan import HostTask
+from orchestrator.maintenance.system.plan import HostTask
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import SiteWorld
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from orchestrator.upgrade.steps import RUN_KUBEADM
+from orchestrator.commands.upgrade.steps import RUN_KUBEADM
 from tests.fakes import scripts
 from tests.fakes.apt_scripts import INSTALL_KUBELET
 from tests.fakes.processes import told_by_pidof
@@ -36,7 +36,7 @@ def process():
 def close_connections(host, rounds):
     """As many rounds of half a second, which take no time here."""
     host.program("sleep", f"[ $(grep -c ^sleep {host.log}) -le {rounds} ]")
-    functions = told_by_pidof(scripts.whole("upgrade/close_connections.sh"))
+    functions = told_by_pidof(scripts.whole("commands/upgrade/close_connections.sh"))
     script = f"set -u\n{functions}\nport=6443\nclose_connections\nexit 0"
     assert host.run(script.replace("/etc/kubernetes/manifests", str(host.directory / "manifests"))) == 0
 

@@ -8,7 +8,7 @@ import shlex
 import pytest
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.upgrade.read_membership import survey_membership
+from orchestrator.commands.upgrade.read_membership import survey_membership
 from tests.fakes import boltfiles
 from tests.fakes.membership import ProcessReader
 

@@ -7,16 +7,16 @@ from unittest.mock import ANY
 import pytest
 
 from orchestrator.cluster.client import NodeHosts
+from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.engine.runner import StepContext, preview
 from orchestrator.errors import ApiNotFound, CommandFailed, Refused
 from orchestrator.kube.versions import WorkerOrder
-from orchestrator.node.add.plan import AddRequest
-from orchestrator.node.replace.command import find_machines
-from orchestrator.node.replace.machines import Machines
-from orchestrator.node.replace.steps import CreateMachine, DestroyMachine
+from orchestrator.maintenance.machines.add.plan import AddRequest
+from orchestrator.maintenance.machines.replace.command import find_machines
+from orchestrator.maintenance.machines.replace.steps import CreateMachine, DestroyMachine
+from orchestrator.maintenance.rolling.machines import Machines
 from orchestrator.registry import actions
-from orchestrator.upgrade import command as upgrades
 from tests.fakes import hosts, steps
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import FakeSite

@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.commands.upgrade.rollback.decryption import check_decryption
+from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.rollback.decryption import check_decryption
-from orchestrator.upgrade.rollback.settings import NodeManifests, SettingsChoice
 from tests.fakes import boltfiles, hosts
 from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider
 from tests.fakes.site import FakeSite

@@ -5,8 +5,8 @@ import pytest
 from orchestrator.cluster.facts.kubeadm import parse_kept
 from orchestrator.cluster.facts.queries import KEPT
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.upgrade.rollback.settings import READ_MANIFESTS
-from orchestrator.upgrade.rollback.steps import RESTORE_STATIC_PODS, kept_manifest, rollback_directory
+from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
+from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS, kept_manifest, rollback_directory
 from tests.fakes.hosts import machine
 from tests.fakes.restorehost import MANIFEST, MOST, Below, RestoreHost
 

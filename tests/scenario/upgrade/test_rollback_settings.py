@@ -5,9 +5,9 @@ import pytest
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.engine.plan import Params
 from orchestrator.errors import Refused
-from orchestrator.etcd.decryption.facts import LIST_STORED
 from orchestrator.kube.model import NodeAddress
-from orchestrator.steps.undo import undo as plan_undo
+from orchestrator.maintenance.backups.decryption.facts import LIST_STORED
+from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes import encryption
 from tests.fakes.crash import Crash
 from tests.fakes.rollbacks import NEW_FLAG

@@ -9,7 +9,7 @@ import pytest
 from orchestrator.cli.main import main
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.services import COMPONENTS, SERVICES
-from orchestrator.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
+from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
 from tests.fakes.application import SiteApps
 from tests.fakes.services import section, service_answer
 from tests.fakes.site import FakeSite, FakeSiteView

@@ -6,11 +6,11 @@ import pytest
 
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.protocols import JobStatus
+from orchestrator.commands.upgrade.services.steps import SwitchParams, SwitchService
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Step
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, GoalNotReached, Refused
-from orchestrator.upgrade.services.steps import SwitchParams, SwitchService
 from tests.fakes.services import section, service_answer
 from tests.fakes.time import FakeClock
 

@@ -8,8 +8,8 @@ import pytest
 
 from orchestrator.cli.main import main
 from orchestrator.cluster.facts.packages import parse_available
+from orchestrator.commands.upgrade.signing_key.command import find_renewals
 from orchestrator.errors import Refused
-from orchestrator.upgrade.signing_key.command import find_renewals
 from tests.fakes.application import SiteApps
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.site import FakeSite

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.upgrade.read_membership import MEMBERSHIP
+from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from tests.fakes.application import SiteApps
 from tests.fakes.services import section
 from tests.fakes.site import FakeSite

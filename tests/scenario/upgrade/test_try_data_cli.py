@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from orchestrator.errors import CommandTimedOut
-from orchestrator.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from tests.fakes.application import SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock

@@ -5,11 +5,11 @@ from unittest.mock import ANY
 
 import pytest
 
+from orchestrator.commands.upgrade.options import HookCommand
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, CommandVanished, FactUnreadable, Paused, SnapshotInvalid
-from orchestrator.etcd.backup.take_snapshot import read_record
-from orchestrator.steps.hooks import CLEAR
-from orchestrator.upgrade.options import HookCommand
+from orchestrator.maintenance.backups.take_snapshot import read_record
+from orchestrator.maintenance.rolling.hooks import CLEAR
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld

@@ -3,13 +3,13 @@
 import pytest
 
 from orchestrator.cluster.connection import ConnectionSettings
-from orchestrator.drain import plan as planners
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.replicas import PATHS
+from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.reports import report
 from orchestrator.operations import App
-from orchestrator.runs import report
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.server import Stream, ok, said

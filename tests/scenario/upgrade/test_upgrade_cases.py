@@ -8,16 +8,15 @@ from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.layout import LAYOUT
+from orchestrator.commands.upgrade import command as upgrades
+from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
-from orchestrator.etcd.queries import RESTORE_TOOL
 from orchestrator.kube.versions import WorkerOrder
-from orchestrator.system.command import HostOptions
-from orchestrator.system.plan import RebootPolicy
-from orchestrator.upgrade import command as upgrades
-from orchestrator.upgrade.rollback import command as rollbacks
+from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
+from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
 from tests.fakes import apt_scripts, steps
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.mentions import Mentions

@@ -13,14 +13,14 @@ from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.machine_flags import MachineFlags
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.upgrade.cli import UpgradeFlags, read_options
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.rolling.hooks import hook_command
 from orchestrator.operations import App
-from orchestrator.steps.hooks import hook_command
-from orchestrator.upgrade.cli import UpgradeFlags, read_options
-from orchestrator.upgrade.options import UpgradeOptions
-from orchestrator.upgrade.plan import UpgradeNode, upgrade
 from tests.fakes.application import SERVER, SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock

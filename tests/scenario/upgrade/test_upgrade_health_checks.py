@@ -6,10 +6,10 @@ from unittest.mock import ANY
 import pytest
 
 from orchestrator.cluster.facts.kubeadm import STATIC
-from orchestrator.drain.maintenance_plan import LASTS_S
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import NodeCondition
+from orchestrator.maintenance.rolling.plan import LASTS_S
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, installed, upgraded

@@ -3,9 +3,9 @@
 import pytest
 
 from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.commands.upgrade.steps import kubeadm_command
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, Refused
-from orchestrator.upgrade.steps import kubeadm_command
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import FakePackage
 from tests.fakes.site_world import SiteWorld

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from orchestrator.commands.upgrade.options import HookCommand
 from orchestrator.engine import journal
 from orchestrator.engine.plan import Blocked
 from orchestrator.errors import CommandFailed, Paused
-from orchestrator.upgrade.options import HookCommand
 from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.site_machines import LIST

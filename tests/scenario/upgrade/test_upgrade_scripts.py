@@ -5,7 +5,7 @@ The lab tests them with the real binaries.
 
 import pytest
 
-from orchestrator.upgrade.steps import RUN_KUBEADM
+from orchestrator.commands.upgrade.steps import RUN_KUBEADM
 from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import DOWNGRADE, INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET
 from tests.fakes.scripthost import NOT_FETCHED, TOO_LONG, ScriptHost

@@ -2,17 +2,17 @@
 
 import pytest
 
-from orchestrator.certificates import issuing
-from orchestrator.certificates.configuration import (
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.certificates import issuing
+from orchestrator.commands.certificates.configuration import (
     CertificateSettings,
     IssuingPolicy,
     KeyAlgorithm,
     missing_names,
     parse_settings,
 )
-from orchestrator.certificates.copies import find_copies
-from orchestrator.certificates.facts import parse_certificates, parse_host_certificates
-from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.certificates.copies import find_copies
+from orchestrator.commands.certificates.facts import parse_certificates, parse_host_certificates
 from orchestrator.errors import FactUnreadable
 from tests.fakes.kubeadm_pki import MANIFESTS, PKI, Pair, PkiCluster
 

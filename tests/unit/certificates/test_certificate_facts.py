@@ -4,9 +4,10 @@ import base64
 
 import pytest
 
-from orchestrator.certificates import issuing
-from orchestrator.certificates.configuration import IssuingPolicy
-from orchestrator.certificates.facts import (
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.certificates import issuing
+from orchestrator.commands.certificates.configuration import IssuingPolicy
+from orchestrator.commands.certificates.facts import (
     ADMIN_CONF,
     CONTROLLER_MANAGER,
     STAGE_DIRECTORY,
@@ -21,8 +22,7 @@ from orchestrator.certificates.facts import (
     replacement_changes,
     with_trust,
 )
-from orchestrator.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
-from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.errors import FactUnreadable, Refused
 from tests.fakes.kubeadm_pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair, PkiCluster, section
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.certificates.cluster_steps import AwaitHeartbeatsParams, RestartPodsParams
-from orchestrator.certificates.facts import CaKind, Phase
-from orchestrator.certificates.plan import Rollout, phases_left, renew, replace_cas
-from orchestrator.certificates.steps import (
+from orchestrator.commands.certificates.cluster_steps import AwaitHeartbeatsParams, RestartPodsParams
+from orchestrator.commands.certificates.facts import CaKind, Phase
+from orchestrator.commands.certificates.plan import Rollout, phases_left, renew, replace_cas
+from orchestrator.commands.certificates.steps import (
     FinishReplacementParams,
     Renewal,
     RestartReadersParams,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.cli.manual import pages
+from orchestrator.commands.help.manual import pages
 from orchestrator.output.markdown import render_markdown
 from tests.fakes.terminal import COLUMNS, on_terminal
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.commands.play.cli import wait_for_others
 from orchestrator.errors import ApiUnreachable, Locked
-from orchestrator.playbook.cli import wait_for_others
 from tests.fakes.time import FakeClock
 
 LOCKED = Locked("upgrade-1 holds the cluster", remedy="wait")

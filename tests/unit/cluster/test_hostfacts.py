@@ -10,8 +10,8 @@ from orchestrator.cluster.facts.kubeadm import Manifest, PreflightError
 from orchestrator.cluster.facts.packages import SWITCHED_OFF
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd.members import EtcdFacts, parse_etcd
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
 V136 = parse("v1.36.3")

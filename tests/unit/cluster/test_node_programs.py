@@ -144,7 +144,9 @@ def test_the_ca_is_found_before_the_kubelet_runs(host, kind):
 def readiness(host):
     """The part of `READINESS` that needs no root."""
     around = "".join(scripts.whole(f"cluster/facts/{name}.sh") for name in ("frame", "node_programs", "layout"))
-    return sections(host.run(f"{around}dir={host.root} family=none\n{scripts.alone('system/readiness.sh')}"))
+    return sections(
+        host.run(f"{around}dir={host.root} family=none\n{scripts.alone('maintenance/system/readiness.sh')}")
+    )
 
 
 def test_a_newer_rke2_that_the_boot_would_start_is_named(host):

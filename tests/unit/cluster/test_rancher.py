@@ -3,14 +3,14 @@
 import pytest
 
 from orchestrator.cluster.facts.units import parse_units
-from orchestrator.forecast import node_loss
+from orchestrator.commands.status.overview import EtcdHealth, overview
 from orchestrator.kube import rancher
 from orchestrator.kube.manifests import created_again
 from orchestrator.kube.model import NodeCondition, Pod
 from orchestrator.kube.versions import parse
-from orchestrator.status.overview import EtcdHealth, overview
-from orchestrator.system.readiness import host_findings
-from orchestrator.upgrade.preflight.facts import Severity
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.forecast import node_loss
+from orchestrator.maintenance.system.readiness import host_findings
 from tests.fakes import manifests as m
 from tests.fakes.situations import node
 

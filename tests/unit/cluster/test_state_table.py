@@ -9,9 +9,9 @@ import pytest
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.unfinished import facts, table
 from orchestrator.cluster.unfinished.facts import UnfinishedState
+from orchestrator.commands.cluster.order import STOPPED
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
-from orchestrator.power.order import STOPPED
 from tests.fakes.unfinished import MANIFESTS, states_answer
 
 RUN = "restore-20270114-0200-7f3a"

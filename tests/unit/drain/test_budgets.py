@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestrator.drain.budgets import OVERLAP_S, closed, explained, permanent_blocker
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.eviction.budgets import OVERLAP_S, closed, explained, permanent_blocker
 
 POD = Pod("shop", "web-1", "u", "n1", "Running", ready=True)
 FAILED = "jobs.batch does not implement the scale subresource"

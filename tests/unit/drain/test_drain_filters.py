@@ -5,7 +5,9 @@ from dataclasses import fields, replace
 import msgspec
 import pytest
 
-from orchestrator.drain.filters import (
+from orchestrator.kube.model import Budget, OwnerRef, Pod
+from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.eviction.filters import (
     DAEMON_SET,
     DAEMON_SET_LEFT,
     EMPTY_DIR,
@@ -19,8 +21,6 @@ from orchestrator.drain.filters import (
     daemon_sets,
     judge,
 )
-from orchestrator.kube.model import Budget, OwnerRef, Pod
-from orchestrator.kube.selectors import Selector
 from tests.fakes.world import FLAGS
 
 REPLICA_SET = OwnerRef("ReplicaSet", "web", "apps/v1")

@@ -4,13 +4,13 @@ import msgspec
 import pytest
 
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
-from orchestrator.drain.plan import drain
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import parse
-from orchestrator.node.remove.plan import RemoveRequest, RemoveTarget, remove
-from orchestrator.system.command import SystemOptions
-from orchestrator.system.plan import HostTask, system
-from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback
+from orchestrator.maintenance.drain.plan import drain
+from orchestrator.maintenance.machines.remove.plan import RemoveRequest, RemoveTarget, remove
+from orchestrator.maintenance.system.options import SystemOptions
+from orchestrator.maintenance.system.plan import HostTask, system
 
 PLANNERS = {
     "drain": lambda flags: drain(["n1"], owner="ann", reason="", flags=flags, timeout_s=60.0),

@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestrator.drain.filters import PodAction, Rules, judge
 from orchestrator.kube.model import OwnerRef, Pod
+from orchestrator.maintenance.eviction.filters import PodAction, Rules, judge
 
 NOW = 1_000_000.0
 OWNERS = (

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
-from orchestrator.drain.eviction_queue import PROBE_S, RETRY_MOST_S, EvictionQueue, State
-from orchestrator.drain.filters import KEPT_S
-from orchestrator.drain.waits import RESPONSE, TURN
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.drain.eviction_queue import PROBE_S, RETRY_MOST_S, EvictionQueue, State
+from orchestrator.maintenance.drain.waits import RESPONSE, TURN
+from orchestrator.maintenance.eviction.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
+from orchestrator.maintenance.eviction.filters import KEPT_S
 
 
 def pod(number, *, app="web", **fields):

@@ -6,10 +6,10 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestrator.drain.eviction_queue import PROBE_S, EvictionQueue
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, TryLater
 from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.drain.eviction_queue import PROBE_S, EvictionQueue
 from tests.fakes.matrix import examples
 
 APPS = ("web", "db", "free")

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.accounts import Replacing
-from orchestrator.drain.eviction_queue import RETRY_MOST_S, EvictionQueue, State
 from orchestrator.kube.model import Budget, OwnerRef, Pod, PodChange
 from orchestrator.kube.protocols import Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
+from orchestrator.maintenance.drain.accounts import Replacing
+from orchestrator.maintenance.drain.eviction_queue import RETRY_MOST_S, EvictionQueue, State
 
 WEB = OwnerRef("ReplicaSet", "web-5d4f", "apps/v1", "u")
 PATIENCE_S = 300.0

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.moves.pods import (
+from orchestrator.kube.model import MoveRecord, OwnerRef, Pod
+from orchestrator.maintenance.eviction.moved_pods import (
     deployment_of,
     reattach_command,
     record_of_move,
@@ -12,7 +13,6 @@ from orchestrator.drain.moves.pods import (
     without_hash,
     workload_of,
 )
-from orchestrator.kube.model import MoveRecord, OwnerRef, Pod
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
 LABELS = {"app": "web", "tier": "front", "pod-template-hash": "5d9c"}

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.handling import Handling
-from orchestrator.drain.moves.delays import Delay
-from orchestrator.drain.moves.queue import MoveQueue
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, PodChange
+from orchestrator.maintenance.drain.moves.delays import Delay
+from orchestrator.maintenance.drain.moves.queue import MoveQueue
+from orchestrator.maintenance.eviction.handling import Handling
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
 LABELS = {"app": "web", "pod-template-hash": "5d9c"}

@@ -1,7 +1,7 @@
 """In which groups `--evict-last` puts the pods of a node."""
 
-from orchestrator.drain.order import groups
 from orchestrator.kube.model import MoveRecord, Pod
+from orchestrator.maintenance.drain.order import groups
 
 
 def pod(name, move=None, **labels):

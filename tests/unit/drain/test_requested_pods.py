@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.eviction_queue import EvictionQueue
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import TryLater
 from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
 
 A, B = (Pod("shop", name, name, "n1", "Running", ready=True) for name in "ab")
 ENDING = PodChange(replace(A, deleting_since=1.0), gone=False)

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from orchestrator.drain.placement import ignores_cordon
 from orchestrator.kube.wirepods import PodObject
+from orchestrator.maintenance.eviction.placement import ignores_cordon
 
 OWNER = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": True}
 NAMED = {"f:spec": {"f:nodeName": {}}}

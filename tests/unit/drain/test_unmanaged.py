@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestrator.drain.unmanaged import PodOutcome, UnmanagedKind, unmanaged
 from orchestrator.kube.model import Budget, MoveRecord, OwnerRef, Pod, Workload
 from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.eviction.unmanaged import PodOutcome, UnmanagedKind, unmanaged
 
 NOW = 1_000_000.0
 SETS = (

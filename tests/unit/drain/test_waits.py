@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.drain.waits import WAITING_FOR, waiting_for_new_pod
+from orchestrator.maintenance.drain.waits import WAITING_FOR, waiting_for_new_pod
 
 
 @pytest.mark.parametrize("workloads", [["coredns"], ["api", "web"]])

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestrator.drain.waves import WaveSize, parse_size, waves
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import OwnerRef, Pod
+from orchestrator.maintenance.eviction.waves import WaveSize, parse_size, waves
 
 NODES = ("a", "b", "c", "d", "e")
 

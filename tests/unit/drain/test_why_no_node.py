@@ -1,7 +1,7 @@
 """What keeps pods off the other nodes."""
 
-from orchestrator.drain.placement import why_no_node
 from orchestrator.kube.model import CordonRecord, Node, Taint
+from orchestrator.maintenance.eviction.placement import why_no_node
 
 
 def node(name, **fields):

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd import members as etcd
-from orchestrator.etcd.members import (
+from orchestrator.maintenance.etcd import members as etcd
+from orchestrator.maintenance.etcd.members import (
     EtcdFacts,
     Member,
     absent_members,

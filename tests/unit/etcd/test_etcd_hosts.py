@@ -8,8 +8,8 @@ from msgspec import structs
 
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd.hosts import OLD_ADDRESS, Etcd, EtcdHost, parse_hash, parse_host
-from orchestrator.etcd.members import EtcdFacts, Member, parse_etcd
+from orchestrator.maintenance.etcd.hosts import OLD_ADDRESS, Etcd, EtcdHost, parse_hash, parse_host
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, parse_etcd
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
 PLANES = ("dev-control-plane", "dev-control-plane2")

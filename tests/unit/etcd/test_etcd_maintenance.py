@@ -2,9 +2,9 @@
 
 import pytest
 
+from orchestrator.commands.etcd import plan as planner
+from orchestrator.commands.etcd.steps import Compact, Defragment, DisarmAlarms
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.etcd import maintenance_plan as planner
-from orchestrator.etcd.maintenance import Compact, Defragment, DisarmAlarms
 from tests.fakes import steps
 
 MB = 1_000_000

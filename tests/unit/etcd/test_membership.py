@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.errors import Refused
-from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus, serves
-from orchestrator.etcd.membership import (
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, serves
+from orchestrator.maintenance.etcd.membership import (
     data_directory,
     has_quorum_without,
     initial_cluster,

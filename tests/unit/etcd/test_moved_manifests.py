@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.errors import Refused
-from orchestrator.etcd.hosts import MovedManifest, manifests_to_put_back, parse_host
+from orchestrator.maintenance.etcd.hosts import MovedManifest, manifests_to_put_back, parse_host
 
 
 def host(absent):

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from orchestrator.etcd.hosts import Etcd, parse_host
-from orchestrator.etcd.members import find_problems, parse_etcd
+from orchestrator.maintenance.etcd.hosts import Etcd, parse_host
+from orchestrator.maintenance.etcd.members import find_problems, parse_etcd
 from tests.fakes.certificates import Certificates
 from tests.fakes.services import section
 

@@ -8,19 +8,20 @@ import msgspec
 import pytest
 from msgspec import structs
 
+from orchestrator.commands.etcd import output as etcd
+from orchestrator.commands.etcd.backup import output as backups
+from orchestrator.commands.etcd.drill import output as drills
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event
-from orchestrator.etcd import output as etcd
-from orchestrator.etcd.backup import output as backups
-from orchestrator.etcd.backup import records
-from orchestrator.etcd.backup.catalogue import Catalogue, StoredSnapshot
-from orchestrator.etcd.backup.records import Drill, Part, Peer, Record
-from orchestrator.etcd.backup.repository import Copy
-from orchestrator.etcd.backup.retention import RetentionResult
-from orchestrator.etcd.backup.snapshot.snapshot import Snapshot
-from orchestrator.etcd.drill import output as drills
-from orchestrator.etcd.hosts import Etcd, parse_host
-from orchestrator.etcd.members import EtcdFacts, parse_etcd
+from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
+from orchestrator.maintenance.backups.repository import Copy
+from orchestrator.maintenance.etcd.hosts import Etcd, parse_host
+from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
+from orchestrator.maintenance.snapshots.snapshot import Peer, Snapshot
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.storage.records import Drill, Part, Record
+from orchestrator.maintenance.storage.retention import RetentionResult
 from orchestrator.output.bodies import build
 from orchestrator.output.console import line_of, verb
 from orchestrator.registry import actions
@@ -464,7 +465,7 @@ def test_json_has_every_decision_with_its_destination():
 
 
 DRILLED = build(
-    drills.DrillResult,
+    DrillResult,
     snapshot="prod-x", where="cp-2", etcd_version="3.6.8", ok=True, wrong=[], restore_s=0.31, start_s=0.87,
     revision=4711, hash=0xABC, member_hash=None, incomparable="the member's hash is unknown",
     counts={"all": 312, "/registry/pods/": 41}, api_server=None,
@@ -500,9 +501,7 @@ def test_a_drill_that_failed_says_all_that_was_wrong():
     assert text.count("PROBLEM") == 2
 
 
-SERVER = drills.ApiServerShape(
-    "v1.36.3", 4.1, 5.2, 42, {"pods": 41, "secrets": 1}, {"gadgets.example.com": "2 of them: why"}
-)
+SERVER = ApiServerShape("v1.36.3", 4.1, 5.2, 42, {"pods": 41, "secrets": 1}, {"gadgets.example.com": "2 of them: why"})
 
 
 def test_drill_shows_what_the_api_server_read():
@@ -552,7 +551,7 @@ def test_documents_have_the_right_kind():
             (backups.SnapshotList, backups.list_document((), (), NOW)),
             (backups.SnapshotVerified, backups.verified_document("x", snapshot())),
             (backups.SnapshotsPruned, backups.pruned_document((), dry_run=False)),
-            (drills.DrillResult, DRILLED),
+            (DrillResult, DRILLED),
         )
     }
 

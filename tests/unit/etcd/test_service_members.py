@@ -4,18 +4,19 @@ import pytest
 from msgspec.structs import replace
 
 from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.etcd.output import document, table
+from orchestrator.commands.etcd.replace_member import plan as replacements
+from orchestrator.commands.etcd.replace_member import steps
+from orchestrator.commands.etcd.restore import plan as restores
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
-from orchestrator.etcd.backup import plan as backups
-from orchestrator.etcd.backup.records import RecordedHost
-from orchestrator.etcd.hosts import Etcd, parse_host, refuse_services
-from orchestrator.etcd.members import EtcdFacts
-from orchestrator.etcd.output import document, table
-from orchestrator.etcd.replace_member import plan as replacements
-from orchestrator.etcd.replace_member import steps
-from orchestrator.etcd.restore import plan as restores
-from orchestrator.steps.static_pod_steps import SERVERS, ControlPlane, parse_static_pods
-from orchestrator.steps.undo import undo as plan_undo
+from orchestrator.maintenance.backups import plan as backups
+from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane, parse_static_pods
+from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, refuse_services
+from orchestrator.maintenance.etcd.member_changes import MemberParams
+from orchestrator.maintenance.etcd.members import EtcdFacts
+from orchestrator.maintenance.storage.records import RecordedHost
+from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.restores import restore_plan
 
 HOLD = "/etc/systemd/system/etcd.service.d/orchestrator-hold-restore-1.conf"
@@ -155,7 +156,7 @@ def test_a_backup_on_a_host_of_etcd_takes_the_recovery_set_of_a_control_plane():
     assert (recovery.node, recovery.action) == ("cp", "etcd.recovery")
 
 
-MEMBER = steps.MemberParams(
+MEMBER = MemberParams(
     plan="replace-1", member="etcd3", peers=("https://c:2380",), data="/data", others=("a", "b"), units=UNITS
 )
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from orchestrator.cluster.facts.openpgp import keyring, parse_keys
 from orchestrator.cluster.facts.packages import parse_available
-from orchestrator.upgrade.signing_key.signatures import has_signed, is_genuine
+from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
 from tests.fakes.openpgp import Signer, packet, section
 
 OURS, OTHER = Signer("Kubernetes"), Signer("Another")

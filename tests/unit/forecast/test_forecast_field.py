@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.forecast import drains, plan
-from orchestrator.forecast.facts import NodeStage, Verdict
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.forecast import drains, plan
+from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS, assert_fate, by_name, drain, reboot, remove, through
 from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, node, stateful_set

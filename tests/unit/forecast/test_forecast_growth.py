@@ -6,9 +6,9 @@ from functools import cache
 import pytest
 
 from lab.bench import planning
-from orchestrator.forecast.lookup import Lookup
-from orchestrator.forecast.plan import stages_of
-from orchestrator.forecast.simulations import Removal, simulate
+from orchestrator.maintenance.forecast.lookup import Lookup
+from orchestrator.maintenance.forecast.plan import stages_of
+from orchestrator.maintenance.forecast.simulations import Removal, simulate
 
 facts_of = cache(planning.facts_of)
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.forecast import node_loss, output
-from orchestrator.forecast.facts import Verdict
+from orchestrator.maintenance.forecast import node_loss, output
+from orchestrator.maintenance.forecast.facts import Verdict
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import lose
 from tests.fakes.manifests import deployment, job, node, stateful_set

@@ -6,13 +6,13 @@ import msgspec
 import pytest
 
 from orchestrator.errors import ApiForbidden, ApiUnreachable
-from orchestrator.forecast import drains, plan
-from orchestrator.forecast.facts import Verdict
 from orchestrator.kube.admission import RefusedBy, is_refusal, read_refusal
 from orchestrator.kube.model import MoveRecord, PolicySelector
 from orchestrator.kube.policy_engines import identity_engine, is_foreign_policy
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.forecast import drains, plan
+from orchestrator.maintenance.forecast.facts import Verdict
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS, by_name, drain, remove
 from tests.fakes.manifests import ZONE, budget, deployment, node, service

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.forecast import drains, plan, replacements
-from orchestrator.forecast.facts import Verdict
-from orchestrator.forecast.lookup import application
-from orchestrator.forecast.replacements import RiskKind
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.forecast import drains, plan, replacements
+from orchestrator.maintenance.forecast.facts import Verdict
+from orchestrator.maintenance.forecast.lookup import application
+from orchestrator.maintenance.forecast.replacements import RiskKind
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS, by_name
 from tests.fakes.manifests import HOSTNAME, node, stateful_set

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.forecast import scheduler
-from orchestrator.forecast.facts import Verdict
+from orchestrator.maintenance.forecast import scheduler
+from orchestrator.maintenance.forecast.facts import Verdict
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import drain
 from tests.fakes.manifests import HOSTNAME, ZONE, among, deployment, node, stateful_set

@@ -1,13 +1,13 @@
 """Which nodes are out of service when, by the plans of the commands."""
 
-from orchestrator.drain import plan as drains
-from orchestrator.drain.cordon import CordonParams, RestoreCordonStateParams
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
-from orchestrator.forecast import plan
-from orchestrator.forecast.facts import NodeStage
-from orchestrator.node.add.steps import JoinParams
-from orchestrator.node.remove import plan as removals
-from orchestrator.node.remove.steps import DeleteNodeParams
+from orchestrator.maintenance.drain import plan as drains
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.forecast import plan
+from orchestrator.maintenance.forecast.facts import NodeStage
+from orchestrator.maintenance.machines.add.steps import JoinParams
+from orchestrator.maintenance.machines.remove import plan as removals
+from orchestrator.maintenance.machines.remove.steps import DeleteNodeParams
 from tests.fakes.world import FLAGS
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.forecast.lookup import Lookup
-from orchestrator.forecast.scheduler import Scheduler, Unfit
+from orchestrator.maintenance.forecast.lookup import Lookup
+from orchestrator.maintenance.forecast.scheduler import Scheduler, Unfit
 from tests.fakes.manifests import HOSTNAME, ZONE, away_from, deployment, facts, near, node, spread
 
 NODES = [node("n1", zone="a"), node("n2", zone="a"), node("n3", zone="b"), node("n4", zone="c"), node("n5")]

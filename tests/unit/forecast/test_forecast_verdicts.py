@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from orchestrator.forecast import plan
-from orchestrator.forecast.facts import NodeStage, Verdict
+from orchestrator.maintenance.forecast import plan
+from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import assert_fate, by_name, drain, reboot, remove, through
 from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, job, node, stateful_set

@@ -6,8 +6,8 @@ import subprocess
 import pytest
 
 from orchestrator.engine.host import format_command
-from orchestrator.hosts import commands
-from orchestrator.hosts.commands import Sudo, with_marks, with_timeout
+from orchestrator.transport import commands
+from orchestrator.transport.commands import Sudo, with_marks, with_timeout
 
 MARK = "a-mark"
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import BadUsage
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.settings import account_home
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.settings import account_home
 
 NODE, ADDRESS = "cp-1", "10.0.0.5"
 #: Who logs in unless the settings name a user.

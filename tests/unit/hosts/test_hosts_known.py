@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refused
-from orchestrator.hosts import known_hosts
-from orchestrator.hosts.known_hosts import (
+from orchestrator.transport import known_hosts
+from orchestrator.transport.known_hosts import (
     HostKey,
     HostKeyVerdict,
     add_keys,

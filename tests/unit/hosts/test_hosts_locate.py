@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestrator.access import output as hosts
+from orchestrator.commands.hosts import output as hosts
 from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import FactUnreadable
-from orchestrator.hosts.locate import ContainerLocation, SshLocation, format_destination, locate, parse_destination
 from orchestrator.kube.model import Node, NodeAddress
+from orchestrator.transport.locate import ContainerLocation, SshLocation, format_destination, locate, parse_destination
 
 
 def node(name="node-1", **what):

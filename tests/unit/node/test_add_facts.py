@@ -8,7 +8,7 @@ import pytest
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
-from orchestrator.node.add.facts import (
+from orchestrator.maintenance.machines.add.facts import (
     ClusterToJoin,
     RoleNeeds,
     dual_stack_addresses,

@@ -6,9 +6,9 @@ import pytest
 
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import Refused
-from orchestrator.node.add.plan import AddRequest, NewMachine, add_nodes, add_steps, undo
-from orchestrator.programs.files.facts import ProgramFile
-from orchestrator.steps.stage_files import StageFilesParams
+from orchestrator.maintenance.machines.add.plan import AddRequest, NewMachine, add_nodes, add_steps, undo
+from orchestrator.maintenance.packages.files.facts import ProgramFile
+from orchestrator.maintenance.packages.staging_steps import StageFilesParams
 from tests.fakes.steps import KINDS
 
 REQUEST = AddRequest("v1.36.3", ("cp-1",), labels=("disk=ssd",), taints=("gpu=yes:NoSchedule",))

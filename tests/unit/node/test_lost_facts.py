@@ -4,16 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from orchestrator.commands.node.lost.facts import absences, applications, signs_of_life, unready
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, OwnerRef, Pod, Taint, Toleration, Workload
-from orchestrator.node.lost.facts import (
-    OUT_OF_SERVICE,
-    absences,
-    applications,
-    leaving,
-    out_of_service,
-    signs_of_life,
-    unready,
-)
+from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE, leaving, out_of_service
 
 SILENT = (Answer(alive=False, text="ssh: no route"), Answer(alive=False, text="kubelet: timeout"))
 OLD, FRESH = LeaseRenewal(100.0, 400.0), LeaseRenewal(395.0, 400.0)

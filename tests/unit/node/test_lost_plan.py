@@ -1,7 +1,7 @@
 """The plans of `node lost` and `node found`."""
 
+from orchestrator.commands.node.lost.plan import mark_lost, return_to_service, undo
 from orchestrator.kube.model import Node
-from orchestrator.node.lost.plan import mark_lost, return_to_service, undo
 
 
 def actions(plan):

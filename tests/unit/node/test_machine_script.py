@@ -6,7 +6,7 @@ import pytest
 
 from tests.fakes import scripts
 
-MACHINE = scripts.whole("node/add/machine.sh")
+MACHINE = scripts.whole("maintenance/machines/add/machine.sh")
 
 
 @pytest.mark.parametrize("installed", [True, False])

@@ -1,8 +1,8 @@
 """The plan of `node remove`, and what its undo can still do."""
 
-from orchestrator.drain.params import DrainParams
 from orchestrator.engine.plan import PlanBuilder
-from orchestrator.node.remove.plan import RemoveRequest, RemoveTarget, remove, remove_steps, undo
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.machines.remove.plan import RemoveRequest, RemoveTarget, remove, remove_steps, undo
 
 FLAGS = DrainParams(
     force=False,

@@ -2,16 +2,16 @@
 
 import pytest
 
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node, Taint
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.node.add.plan import WORKER, NewMachine
-from orchestrator.node.replace.labels import labels_of, taints_of
-from orchestrator.node.replace.machines import Machines, check, new_names, parse_hosts, version_suffix
-from orchestrator.node.replace.plan import Replacement, undo
-from orchestrator.upgrade.options import UpgradeOptions
-from orchestrator.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.maintenance.machines.add.plan import WORKER, NewMachine
+from orchestrator.maintenance.machines.replace.labels import labels_of, taints_of
+from orchestrator.maintenance.machines.replace.plan import Replacement, undo
+from orchestrator.maintenance.rolling.machines import Machines, check, new_names, parse_hosts, version_suffix
 from tests.fakes.steps import KINDS
 from tests.fakes.world import FLAGS
 

@@ -4,10 +4,10 @@ import pytest
 
 from orchestrator.cli.context import confirm
 from orchestrator.cli.perform import describe_plan
-from orchestrator.drain.cordon import CordonParams
+from orchestrator.commands.resources.restore.plan import restore
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.features import run_kind
-from orchestrator.resources.restore.plan import restore
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams
 from tests.fakes.terminal import terminal
 
 

@@ -5,9 +5,9 @@ import yaml
 from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as some
 
+from orchestrator.maintenance.manifests.files import as_file
+from orchestrator.maintenance.manifests.read_manifests import read_documents
 from orchestrator.output.manifests import as_json, as_yaml
-from orchestrator.resources.files import as_file
-from orchestrator.resources.read_manifests import read_documents
 from tests.fakes.matrix import examples
 
 AWKWARD = [

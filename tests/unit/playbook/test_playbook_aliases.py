@@ -9,9 +9,9 @@ import yaml
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.main import _command
 from orchestrator.cli.playbooks import shipped
+from orchestrator.commands.play.schema import schema
 from orchestrator.features import features, permissions
-from orchestrator.playbook.commands import OF_PLAY, argument_keys, is_current
-from orchestrator.playbook.schema import schema
+from orchestrator.maintenance.playbooks.commands import OF_PLAY, argument_keys, is_current
 from tests.unit.playbook.test_playbook_file import lines
 
 HERE = Path(__file__).parent

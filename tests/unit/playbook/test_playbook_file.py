@@ -5,8 +5,8 @@ import pytest
 from orchestrator.cli.main import _command
 from orchestrator.cli.playbooks import given_variables
 from orchestrator.errors import BadUsage
-from orchestrator.playbook.commands import words_of
-from orchestrator.playbook.file import parse
+from orchestrator.maintenance.playbooks.commands import words_of
+from orchestrator.maintenance.playbooks.file import parse
 from orchestrator.yaml_file import read_text
 
 GOOD = """\

@@ -1,8 +1,8 @@
 """The plan of a playbook, and of its undo."""
 
-from orchestrator.playbook.file import Playbook, Task
-from orchestrator.playbook.plan import play, undo
-from orchestrator.playbook.steps import CommandParams, ShellParams, UndoCommandParams
+from orchestrator.maintenance.playbooks.file import Playbook, Task
+from orchestrator.maintenance.playbooks.plan import play, undo
+from orchestrator.maintenance.playbooks.steps import CommandParams, ShellParams, UndoCommandParams
 
 COMMAND = CommandParams(name="first", when="ok", variables={}, words=("status",))
 PLAN = play(

@@ -5,7 +5,7 @@ import yaml
 
 from orchestrator.cli.main import _command
 from orchestrator.cli.playbooks import shipped
-from orchestrator.playbook.schema import schema
+from orchestrator.commands.play.schema import schema
 
 
 @pytest.mark.parametrize("name", shipped())

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from orchestrator.commands.cluster import order
+from orchestrator.commands.cluster.order import STOPPED, RunningCluster, StagedApplication
 from orchestrator.errors import BadUsage
-from orchestrator.forecast import replacements
-from orchestrator.forecast.facts import ClusterFacts
 from orchestrator.kube.model import Node, OwnerRef, Pod, PodStorage, Service, StorageKind, Taint, Toleration, Workload
 from orchestrator.kube.scheduling import Scheduling
-from orchestrator.power import order
-from orchestrator.power.order import STOPPED, RunningCluster, StagedApplication
+from orchestrator.maintenance.forecast import replacements
+from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 NODE = Node("node-1", "uid", "1", unschedulable=False, ready=True)
 ADMITTED = Toleration(STOPPED.key, "Exists", "", "NoSchedule")

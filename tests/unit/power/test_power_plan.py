@@ -6,17 +6,17 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.services import HostServices, SystemdService
+from orchestrator.commands.cluster import facts, order, plan
+from orchestrator.commands.cluster.api_steps import DeletePodsParams
+from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
+from orchestrator.commands.cluster.host_steps import HaltParams, WriteRecordParams
+from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd.backup import plan as backups
-from orchestrator.forecast import replacements
-from orchestrator.forecast.facts import ClusterFacts
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
-from orchestrator.power import facts, order, plan
-from orchestrator.power.api_steps import DeletePodsParams
-from orchestrator.power.facts import ClusterHost, StopRecord
-from orchestrator.power.host_steps import HaltParams, WriteRecordParams
-from orchestrator.power.order import RunningCluster
+from orchestrator.maintenance.backups import plan as backups
+from orchestrator.maintenance.forecast import replacements
+from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 KUBELET = ("kubelet", "kubelet.service")
 HOSTS = (

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.kube.versions import parse
-from orchestrator.programs.files import facts
-from orchestrator.programs.files.facts import ImageArchive, qualified_image
+from orchestrator.maintenance.packages.files import facts
+from orchestrator.maintenance.packages.files.facts import ImageArchive, qualified_image
 
 SUM = "ab" * 32
 

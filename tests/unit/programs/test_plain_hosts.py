@@ -6,15 +6,15 @@ import pytest
 
 from orchestrator.cluster.facts.host import Disk, parse_host
 from orchestrator.cluster.facts.packages import AvailablePackages, Package, parse_available
+from orchestrator.commands.upgrade.plan import UpgradeNode
+from orchestrator.commands.upgrade.preflight import all_checks
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import parse
-from orchestrator.programs.files.facts import ImageArchive, ProgramFile
-from orchestrator.steps.stage_files import StageFilesParams
-from orchestrator.upgrade.plan import UpgradeNode
-from orchestrator.upgrade.preflight import all_checks
-from orchestrator.upgrade.preflight.facts import Severity
-from orchestrator.upgrade.preflight.hosts import unusable_repository
-from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.packages.checks import unusable_repository
+from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
+from orchestrator.maintenance.packages.staging_steps import StageFilesParams
 from tests.fakes.situations import plane, situation, worker
 from tests.fakes.world import FLAGS
 from tests.unit.upgrade.test_upgrade_plan import V137, plan

@@ -1,7 +1,7 @@
 """Which nodes and applications a copy has."""
 
-from orchestrator.rehearse.copy_plan import PODS_OF_A_NODE, plan
-from orchestrator.rehearse.production import CONTROL_PLANE, Production, ProductionNode
+from orchestrator.commands.rehearse.copy_plan import PODS_OF_A_NODE, plan
+from orchestrator.commands.rehearse.production import CONTROL_PLANE, Production, ProductionNode
 
 
 def planes(count):

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 import yaml
 
-from orchestrator.rehearse import production
+from orchestrator.commands.rehearse import production
 
 CONTROL_PLANE = {"node-role.kubernetes.io/control-plane": ""}
 

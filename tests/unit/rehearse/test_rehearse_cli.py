@@ -7,8 +7,8 @@ from typer.main import get_command
 
 from orchestrator.cli.command_line import parse
 from orchestrator.cli.main import app
-from orchestrator.rehearse import copy_plan, output
-from orchestrator.rehearse.production import CONTROL_PLANE, Production, ProductionNode
+from orchestrator.commands.rehearse import copy_plan, output
+from orchestrator.commands.rehearse.production import CONTROL_PLANE, Production, ProductionNode
 from tests.fakes.terminal import terminal
 
 

@@ -7,10 +7,10 @@ from typer.main import get_command
 
 from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.main import app
-from orchestrator.playbook.commands import NOT_STEPS, words_of
-from orchestrator.playbook.file import parse
-from orchestrator.rehearse.cli import spelled_out
-from orchestrator.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, rehearsed
+from orchestrator.commands.rehearse.cli import spelled_out
+from orchestrator.commands.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, rehearsed
+from orchestrator.maintenance.playbooks.commands import NOT_STEPS, words_of
+from orchestrator.maintenance.playbooks.file import parse
 
 ROOT = get_command(app)
 
@@ -108,7 +108,7 @@ def commands(command=ROOT, path=()):
         yield " ".join(path), [p for p in command.params if p.param_type_name == "option"]
 
 
-#: Before you add a command, check whether it can reach a real host or backup, and handle that in rehearse/steps.py.
+#: Before you add a command, check whether it can reach a real host or backup, and handle that in commands/rehearse/steps.py.
 REVIEWED = {
     *("status", "unmanaged", "doctor", "forecast", "cordon", "uncordon", "drain", "os-upgrade", "reboot", "runs show"),
     *("node add", "node remove", "node lost", "node found", "cluster stop", "cluster start"),

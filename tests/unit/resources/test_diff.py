@@ -6,10 +6,10 @@ import re
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.resources.diff.command import diff
-from orchestrator.resources.diff.compare import LEFT_OUT, FieldChange, ObjectKey, compare
-from orchestrator.resources.files import as_file
-from orchestrator.resources.layout import INDEX
+from orchestrator.commands.resources.diff.command import diff
+from orchestrator.maintenance.manifests.compare import LEFT_OUT, FieldChange, ObjectKey, compare
+from orchestrator.maintenance.manifests.files import as_file
+from orchestrator.maintenance.manifests.layout import INDEX
 
 WEB = {
     "apiVersion": "apps/v1",

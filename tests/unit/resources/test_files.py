@@ -6,8 +6,8 @@ import stat
 import pytest
 
 from orchestrator.errors import BadUsage
-from orchestrator.resources.files import ExportWriter, as_file
-from orchestrator.resources.read_export import read_export
+from orchestrator.maintenance.manifests.files import ExportWriter, as_file
+from orchestrator.maintenance.manifests.read_export import read_export
 
 KINDS = [{"apiVersion": "v1", "kind": "ConfigMap", "resource": "configmaps", "namespaced": True}]
 FACTS = {

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as some
 
-from orchestrator.resources.layout import ENCRYPTED, LEFT_OUT, MANIFEST, ObjectPath, parse_path, path_of
+from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT, MANIFEST, ObjectPath, parse_path, path_of
 from tests.fakes.matrix import examples
 
 LABELS = some.from_regex(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", fullmatch=True) | some.sampled_from(["con", "nul", "com1"])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.resources.restore import plan as planner
+from orchestrator.commands.resources.restore import plan as planner
 
 
 @pytest.fixture

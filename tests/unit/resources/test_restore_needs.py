@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.resources.restore.needs import ClaimOutcome, Storage, needed_classes, place, why_unbound
+from orchestrator.commands.resources.restore.needs import ClaimOutcome, Storage, needed_classes, place, why_unbound
 
 FAST = {"metadata": {"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}, "provisioner": "csi"}
 BY_HAND = {"metadata": {}, "provisioner": "kubernetes.io/no-provisioner"}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.resources.restore.order import WAVES, wave_of
+from orchestrator.commands.resources.restore.order import WAVES, wave_of
 
 
 @pytest.mark.parametrize(

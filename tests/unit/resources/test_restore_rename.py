@@ -1,6 +1,6 @@
 """Objects in a namespace with another name."""
 
-from orchestrator.resources.restore.rename import rename
+from orchestrator.commands.resources.restore.rename import rename
 
 NAMES = {"shop": "copy"}
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from orchestrator.commands.resources.restore import safety
+from orchestrator.commands.resources.restore.safety import why_kept, why_left_out
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.resources.restore import safety
-from orchestrator.resources.restore.safety import why_kept, why_left_out
 
 VOLUME = ("persistentvolumes", "", "PersistentVolume")
 SNAPSHOT = ("volumesnapshots", "snapshot.storage.k8s.io", "VolumeSnapshot")

@@ -2,9 +2,14 @@
 
 import pytest
 
+from orchestrator.commands.resources.restore.selection import (
+    RestoreSelection,
+    check_names,
+    has_to_be_named,
+    is_selected,
+)
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.resources.restore.selection import RestoreSelection, check_names, has_to_be_named, is_selected
 
 
 def known(name, group="", *, namespaced=True):

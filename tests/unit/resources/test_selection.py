@@ -2,9 +2,9 @@
 
 import pytest
 
+from orchestrator.commands.resources.export.selection import ExportSelection, choose_types, relevant_failures
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import Discovery, ResourceType
-from orchestrator.resources.export.selection import ExportSelection, choose_types, relevant_failures
 
 ALL = frozenset({"create", "get", "list"})
 READ = frozenset({"get", "list"})

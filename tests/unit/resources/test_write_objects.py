@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.errors import BadUsage
-from orchestrator.resources.read_export import read_export
-from orchestrator.resources.write_objects import open_new_export, write_objects
+from orchestrator.maintenance.manifests.read_export import read_export
+from orchestrator.maintenance.manifests.write_objects import open_new_export, write_objects
 
 RESOURCES = {("v1", "Namespace"): "namespaces", ("apps/v1", "Deployment"): "deployments", ("v1", "Pod"): "pods"}
 

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from orchestrator.runs.availability import availability, unwatched_s
+from orchestrator.maintenance.reports.availability import availability, unwatched_s
 
 DEPLOYMENT, BUDGET = "Deployment", "PodDisruptionBudget"
 

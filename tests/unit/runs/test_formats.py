@@ -7,11 +7,12 @@ from xml.etree import ElementTree as ET
 import pytest
 from markdown_it import MarkdownIt
 
+from orchestrator.commands.runs import text
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import GoalNotReached, Locked
-from orchestrator.runs import html, junit, markdown, report, text, words
-from orchestrator.runs.schema import RunWait
+from orchestrator.maintenance.reports import html, junit, markdown, report, words
+from orchestrator.maintenance.reports.schema import RunWait
 from tests.fakes import steps
 from tests.unit.runs.conftest import drain
 

@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.cli import github
 from orchestrator.engine import runs
-from orchestrator.runs import saved
+from orchestrator.maintenance.reports import saved
 from tests.fakes import wire
 from tests.fakes.api import Api
 

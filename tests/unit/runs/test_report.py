@@ -6,13 +6,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from orchestrator.commands.runs import text
+from orchestrator.commands.runs.cli import ReportFormat
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import Interrupted, Paused, Refused
+from orchestrator.maintenance.reports import html, markdown, report
+from orchestrator.maintenance.reports.schema import RunReport
 from orchestrator.output.console import verb
-from orchestrator.runs import html, markdown, report, text
-from orchestrator.runs.cli import ReportFormat
-from orchestrator.runs.schema import RunReport
 from tests.fakes import steps, wire
 from tests.fakes.api import Api
 from tests.fakes.terminal import on_terminal

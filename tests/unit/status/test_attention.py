@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from orchestrator.cluster.facts.reboot import RebootNeed
-from orchestrator.status import output
-from orchestrator.status.attention import FindingKind, findings, hint, summary
+from orchestrator.commands.status import output
+from orchestrator.commands.status.attention import FindingKind, findings, hint, summary
 from tests.fakes.statuses import budget, etcd, node, pod, status
 
 PAGE = (Path(__file__).parents[3] / "docs" / "reference/status.md").read_text()

@@ -2,9 +2,9 @@
 
 import pytest
 
+from orchestrator.commands.doctor import checks
+from orchestrator.commands.doctor.checks import Level
 from orchestrator.kube.server_info import Credentials, ServerAnswer
-from orchestrator.status import checks
-from orchestrator.status.checks import Level
 
 DAY = 86400.0
 NOW = 1_000_000.0

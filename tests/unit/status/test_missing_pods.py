@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from orchestrator.commands.status import output
+from orchestrator.commands.status.attention import FindingKind, findings
 from orchestrator.kube.model import MoveRecord, OwnerRef, Taint, Workload
-from orchestrator.status import output
-from orchestrator.status.attention import FindingKind, findings
 from tests.fakes.statuses import NOW, budget, node, pod, status
 
 WEBHOOK = (

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.drain.budgets import closed
+from orchestrator.commands.status.overview import EtcdHealth, Overlap, Why, overview
 from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, OwnerRef, Pod, Taint, Toleration, Workload
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.status.overview import EtcdHealth, Overlap, Why, overview
+from orchestrator.maintenance.eviction.budgets import closed
 
 CONTROL_PLANE = Taint("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 UNSCHEDULABLE = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule", since=500.0)

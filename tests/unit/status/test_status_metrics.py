@@ -7,10 +7,10 @@ import pytest
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
+from orchestrator.commands.status.metrics import render
+from orchestrator.commands.status.overview import NewestBackup
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import parse
-from orchestrator.status.metrics import render
-from orchestrator.status.overview import NewestBackup
 from tests.fakes.statuses import NOW, node, pod, status
 
 PAGE = (Path(__file__).parents[3] / "docs" / "reference/status.md").read_text()

@@ -9,7 +9,14 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.reboot import RebootNeed
-from orchestrator.drain.unmanaged import UnmanagedResult, unmanaged
+from orchestrator.commands.doctor import checks
+from orchestrator.commands.doctor.checks import CheckResult, Level, worst
+from orchestrator.commands.doctor.output import doctor, doctor_report
+from orchestrator.commands.status import output as tables
+from orchestrator.commands.status import schema
+from orchestrator.commands.status.overview import NewestBackup, StatusReport, overview
+from orchestrator.commands.unmanaged import output
+from orchestrator.commands.unmanaged.output import unmanaged_pods
 from orchestrator.kube.model import (
     Budget,
     CordonRecord,
@@ -24,12 +31,9 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
+from orchestrator.maintenance.eviction.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.output import bodies
 from orchestrator.output.text import WIDTH, columns, count, folded, limited
-from orchestrator.status import checks, schema
-from orchestrator.status import output as tables
-from orchestrator.status.checks import CheckResult, Level, worst
-from orchestrator.status.overview import NewestBackup, StatusReport, overview
 from orchestrator.text import names
 from tests.fakes.terminal import COLUMNS, ROWS, terminal
 
@@ -300,8 +304,8 @@ def test_every_document_can_be_read_by_its_shape_after_a_trip_through_json():
     pods = UnmanagedResult((), 1, unmanaged((pod(controller=None),), (), (), now=NOW))
     documents = [
         tables.cluster_status(full_status()),
-        tables.unmanaged_pods(pods),
-        tables.doctor_report([CheckResult("python", Level.OK, "3.11")]),
+        unmanaged_pods(pods),
+        doctor_report([CheckResult("python", Level.OK, "3.11")]),
     ]
 
     for document in documents:
@@ -321,7 +325,7 @@ def test_the_numbers_of_the_document_are_those_of_the_table():
 
 
 def test_a_body_has_no_api_version_or_kind():
-    body = bodies.body(tables.doctor_report([]))
+    body = bodies.body(doctor_report([]))
 
     assert set(body) == {"outcome", "findings"}
 
@@ -344,7 +348,7 @@ def unmanaged_on_w1(*pods, looked_at=9):
 def test_unmanaged_pods(screen):
     pods = (pod("hr-app", controller=None), pod("debug", controller=None, empty_dir=True), etcd("w1"))
 
-    assert on_screen(tables.unmanaged, unmanaged_on_w1(*pods)) == screen
+    assert on_screen(output.unmanaged, unmanaged_on_w1(*pods)) == screen
 
 
 @pytest.mark.parametrize(
@@ -358,14 +362,14 @@ def test_unmanaged_pods(screen):
     ],
 )
 def test_an_unmanaged_pod_is_listed_with_its_problem_and_its_outcome(fields, words):
-    text = tables.unmanaged(unmanaged_on_w1(pod("p", **fields)), wide=True)
+    text = output.unmanaged(unmanaged_on_w1(pod("p", **fields)), wide=True)
 
     [line] = [flat(line) for line in text.splitlines() if line.startswith("shop/p")]
     assert all(word in line for word in words)
 
 
 def test_static_pods_are_only_counted():
-    text = tables.unmanaged(unmanaged_on_w1(etcd("w1"), looked_at=3))
+    text = output.unmanaged(unmanaged_on_w1(etcd("w1"), looked_at=3))
 
     assert "etcd-w1" not in text
     assert all(word in text for word in ("2 pods", "1 static pod"))
@@ -373,7 +377,7 @@ def test_static_pods_are_only_counted():
 
 @pytest.mark.parametrize("looked_at", [0, 3])
 def test_without_unmanaged_pods_the_forecast_is_suggested_for_the_other_pods(looked_at):
-    text = tables.unmanaged(unmanaged_on_w1(looked_at=looked_at))
+    text = output.unmanaged(unmanaged_on_w1(looked_at=looked_at))
 
     assert ("orchestrator forecast w1" in text) is bool(looked_at)
 
@@ -397,11 +401,11 @@ def doctor_findings():
 
 
 def test_doctor(screen):
-    assert on_screen(tables.doctor, doctor_findings()) == screen
+    assert on_screen(doctor, doctor_findings()) == screen
 
 
 def test_verbose_doctor_has_a_row_for_each_command():
-    assert tables.doctor(doctor_findings(), verbose=True).count("permissions: ") == 4
+    assert doctor(doctor_findings(), verbose=True).count("permissions: ") == 4
 
 
 # ---- text -----------------------------------------------------------------------------------------------------
@@ -410,7 +414,7 @@ def test_verbose_doctor_has_a_row_for_each_command():
 def test_long_lines_are_wrapped_and_indented():
     remedy = "word " * 40
 
-    lines = tables.doctor([CheckResult("clock", Level.WARNING, "x", remedy.strip())]).splitlines()
+    lines = doctor([CheckResult("clock", Level.WARNING, "x", remedy.strip())]).splitlines()
 
     assert all(len(line) <= WIDTH for line in lines)
     assert all(line.startswith(" " * 9) for line in lines[1:3])

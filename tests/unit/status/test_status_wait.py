@@ -2,9 +2,9 @@
 
 import pytest
 
+from orchestrator.commands.status.attention import summary
+from orchestrator.commands.status.wait import wait_until_clear
 from orchestrator.errors import ApiForbidden, ApiUnreachable
-from orchestrator.status.attention import summary
-from orchestrator.status.wait import wait_until_clear
 from tests.fakes.sink import Recorder
 from tests.fakes.statuses import node, pod, status
 from tests.fakes.time import FakeClock

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
-from orchestrator.system.facts import (
+from orchestrator.maintenance.system.facts import (
     HostUpdates,
     Update,
     UpdateSelection,

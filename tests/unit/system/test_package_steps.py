@@ -3,8 +3,13 @@
 import pytest
 
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
-from orchestrator.steps.package_holds import HoldParams, hold_again
-from orchestrator.system.package_steps import STILL_INSTALLING, InstallUpdates, UpdateMachine, UpdateMachineParams
+from orchestrator.maintenance.packages.hold_steps import HoldParams, hold_again
+from orchestrator.maintenance.system.package_steps import (
+    STILL_INSTALLING,
+    InstallUpdates,
+    UpdateMachine,
+    UpdateMachineParams,
+)
 from tests.fakes.steps import step
 
 NOTHING = {"missing": [], "held": [], "auto": [], "services": [], "trace": "absent"}

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.kube.model import CordonRecord, FieldManager, Workload
-from orchestrator.system.readiness import ACCEPTABLE, cluster_findings, host_findings
-from orchestrator.upgrade.preflight.facts import Severity
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.system.readiness import ACCEPTABLE, cluster_findings, host_findings
 from tests.fakes.situations import node
 
 UNIT = " Id={}.service\n RequiredBy=\n WantedBy={}\n TriggeredBy=\n UnitFileState={}\n \n"

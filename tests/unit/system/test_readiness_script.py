@@ -8,8 +8,8 @@ import pytest
 from orchestrator.cluster.facts.sections import sections
 from tests.fakes import scripts
 
-FRAME, AUDIT = map(scripts.whole, ("cluster/facts/frame.sh", "programs/apt/audit.sh"))
-SCRIPT = scripts.alone("system/readiness.sh")
+FRAME, AUDIT = map(scripts.whole, ("cluster/facts/frame.sh", "maintenance/packages/apt/audit.sh"))
+SCRIPT = scripts.alone("maintenance/system/readiness.sh")
 #: A host with these programs. `$dir` is the directory of the query, `$host` has files of the host.
 HOST = """
 dir=$host family=${family:-apt} kubelet_config=$host/config.yaml

@@ -8,7 +8,7 @@ import pytest
 
 from tests.fakes import scripts
 
-REBOOT = scripts.alone("system/reboot.sh")
+REBOOT = scripts.alone("maintenance/system/reboot.sh")
 #: What the script has around it; each writes down that it was called.
 AROUND = """
 systemctl() { echo "systemctl $*"; }

@@ -5,7 +5,7 @@ import pytest
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import BOOT_ID, has_own_boot_id, parse_reboot
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.system.reboot_steps import BOOT
+from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes.rootedhost import RootedHost
 
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from orchestrator.node.add.plan import WORKER, AddRequest, NewMachine
-from orchestrator.node.replace.machines import Machines
-from orchestrator.node.replace.plan import Replacement
-from orchestrator.steps.health_gate import GateParams
-from orchestrator.system.command import SystemOptions
-from orchestrator.system.facts import HostUpdates, Update, UpdateSelection
-from orchestrator.system.plan import HostTask, NewWorkers, RebootPolicy, needs_reboot, system
+from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.machines.add.plan import WORKER, AddRequest, NewMachine
+from orchestrator.maintenance.machines.replace.plan import Replacement
+from orchestrator.maintenance.rolling.machines import Machines
+from orchestrator.maintenance.system.facts import HostUpdates, Update, UpdateSelection
+from orchestrator.maintenance.system.options import RebootPolicy, SystemOptions
+from orchestrator.maintenance.system.plan import HostTask, NewWorkers, needs_reboot, system
 from tests.fakes.world import FLAGS
 
 CURL = Update("curl", "7.88.1-10", "7.88.1-11", 300_000, security=False)

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from orchestrator.upgrade.preflight.all_checks import ACCEPTABLE
+from orchestrator.commands.upgrade.preflight.all_checks import ACCEPTABLE
 
 ROOT = Path(__file__).parents[3]
 

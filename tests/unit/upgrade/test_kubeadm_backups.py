@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, STATIC, KubeadmBackup
+from orchestrator.commands.upgrade.rollback.kubeadm_backups import rollback_target
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.rollback.kubeadm_backups import rollback_target
 
 OLDER, OLD, NEW, NEWER = (parse(v) for v in ("v1.35.4", "v1.36.3", "v1.37.2", "v1.38.0"))
 ETCD = {OLDER: parse("v3.5.24"), OLD: parse("v3.6.8"), NEW: parse("v3.7.0"), NEWER: parse("v3.8.0")}

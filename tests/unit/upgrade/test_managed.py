@@ -4,11 +4,11 @@ import pytest
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.commands.upgrade.preflight import distribution
 from orchestrator.errors import Refused
 from orchestrator.kube.managed import check_kubeadm_upgrades, managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.preflight import distribution
 
 
 def node(version="v1.36.3", *, labels=None, image="Debian GNU/Linux 12 (bookworm)", provider_id="", name="n1"):

@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.facts.packages import Package
-from orchestrator.drain.filters import EMPTY_DIR, NO_CONTROLLER, Reason
-from orchestrator.etcd.members import EtcdFacts, Member
+from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.upgrade.preflight import all_checks
-from orchestrator.upgrade.preflight.facts import Finding, Severity
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member
+from orchestrator.maintenance.eviction.filters import EMPTY_DIR, NO_CONTROLLER, Reason
+from orchestrator.maintenance.findings import Finding, Severity, unaccepted
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     V135,
@@ -40,7 +40,7 @@ def test_healthy_cluster_has_only_notes():
         ("SingleControlPlane", Severity.NOTE, "cp1"),
         ("HeldPackages", Severity.NOTE, "w1"),
     ]
-    assert all_checks.unaccepted(notes, ()) == ()
+    assert unaccepted(notes, ()) == ()
     assert "kubeadm, kubectl, kubelet" in notes[0].text
     assert "downtime" in notes[1].text
 
@@ -87,8 +87,8 @@ def test_errors_may_be_accepted_by_name_and_what_is_forbidden_may_not():
         ]
     ]
 
-    assert [f.check for f in all_checks.unaccepted(known, ())] == ["A", "B", "C"]
-    assert [f.check for f in all_checks.unaccepted(known, ("A", "B", "all", "*"))] == ["A", "C"]
+    assert [f.check for f in unaccepted(known, ())] == ["A", "B", "C"]
+    assert [f.check for f in unaccepted(known, ("A", "B", "all", "*"))] == ["A", "C"]
 
 
 def test_accept_normalizes_our_names_and_leaves_workloads_to_the_drain():

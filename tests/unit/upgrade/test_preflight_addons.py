@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.preflight.facts import Severity
+from orchestrator.maintenance.findings import Severity
 from tests.fakes.situations import found, only, situation
 
 POLICY = "ValidatingAdmissionPolicy 'limits' denied request: every container needs limits"

@@ -5,16 +5,16 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from orchestrator.drain.params import DrainParams
-from orchestrator.forecast import drains
-from orchestrator.forecast.plan import stages_of
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.commands.upgrade.preflight import applications
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.node.add.plan import WORKER, NewMachine
-from orchestrator.node.replace.plan import Replacement
-from orchestrator.upgrade.options import UpgradeOptions
-from orchestrator.upgrade.plan import UpgradeNode, upgrade
-from orchestrator.upgrade.preflight import applications
-from orchestrator.upgrade.preflight.facts import Severity
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.forecast import drains
+from orchestrator.maintenance.forecast.plan import stages_of
+from orchestrator.maintenance.machines.add.plan import WORKER, NewMachine
+from orchestrator.maintenance.machines.replace.plan import Replacement
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS
 from tests.fakes.manifests import budget, control_plane, deployment, job, local_volume, node, stateful_set

@@ -8,10 +8,10 @@ from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.kubeadm import Certificate, PreflightError
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import SWITCHED_OFF, AvailablePackages, Package
-from orchestrator.etcd.members import EtcdFacts
+from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.upgrade.preflight import all_checks
-from orchestrator.upgrade.preflight.facts import Finding, Severity
+from orchestrator.maintenance.etcd.members import EtcdFacts
+from orchestrator.maintenance.findings import Finding, Severity
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     DAY,

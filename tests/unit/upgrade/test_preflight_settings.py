@@ -6,10 +6,10 @@ import pytest
 
 from orchestrator.cluster.facts.kubeadm import OtherData, keep_data
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.kube.model import FieldManagerUse
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.upgrade.preflight import all_checks, removed_apis
-from orchestrator.upgrade.preflight.facts import Severity
+from orchestrator.maintenance.findings import Severity, unaccepted
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     CONFIGURATION,
@@ -130,7 +130,7 @@ def test_an_upgrade_that_would_start_etcd_on_old_data_is_forbidden_whatever_is_a
     told = only(made, "EtcdData")
 
     assert told.text == Mentions(BACKUP, "2026-12-01 08:00 UTC")
-    assert all_checks.unaccepted([told], ["EtcdData"]) == (told,)
+    assert unaccepted([told], ["EtcdData"]) == (told,)
     assert found(replace(made, hops=()), "EtcdData") == found(replace(made, upgrading=()), "EtcdData") == []
 
 

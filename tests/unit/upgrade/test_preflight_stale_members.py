@@ -6,10 +6,11 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
-from orchestrator.etcd.members import Member
+from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
+from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.preflight.facts import Membership, MembershipSurvey, Severity
-from orchestrator.upgrade.read_membership import survey_membership
+from orchestrator.maintenance.etcd.members import Member
+from orchestrator.maintenance.findings import Severity
 from tests.fakes.membership import membership_answer
 from tests.fakes.mentions import Mentions
 from tests.fakes.services import section

@@ -4,10 +4,10 @@ import re
 
 import pytest
 
+from orchestrator.commands.upgrade.preflight import removed_apis
+from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
 from orchestrator.kube.metrics import object_counts, requested_deprecated_apis
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.preflight import removed_apis
-from orchestrator.upgrade.preflight.removed_apis import RemovedFeature
 
 
 @pytest.mark.parametrize(

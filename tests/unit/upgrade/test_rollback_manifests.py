@@ -4,8 +4,8 @@ import pytest
 import yaml
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
+from orchestrator.commands.upgrade.rollback.manifests import with_current_settings, without_copy
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.rollback.manifests import with_current_settings, without_copy
 from tests.fakes.situations import plane
 
 ETCD_3_5 = {

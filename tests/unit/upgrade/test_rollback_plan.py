@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint
+from orchestrator.commands.upgrade.rollback.undo import undo
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiUnreachable, LeaseLost, Refused
 from orchestrator.kube.versions import parse
-from orchestrator.upgrade.rollback.kubeadm_backups import RollbackTarget
-from orchestrator.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint
-from orchestrator.upgrade.rollback.undo import undo
 from tests.fakes import steps
 from tests.fakes.world import FLAGS
 

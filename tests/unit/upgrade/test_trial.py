@@ -6,15 +6,21 @@ import pytest
 
 from orchestrator.cluster.facts.emulation import Trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, KubeadmBackup, with_version
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.commands.upgrade.steps import KubeadmParams, kubeadm_command
+from orchestrator.commands.upgrade.trial import facts
+from orchestrator.commands.upgrade.trial.facts import TrialPhase
+from orchestrator.commands.upgrade.trial.plan import (
+    FinishBuilder,
+    ReturningControlPlane,
+    TrialBuilder,
+    TrialRollback,
+    rollback,
+)
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.upgrade.options import UpgradeOptions
-from orchestrator.upgrade.plan import UpgradeNode, upgrade
-from orchestrator.upgrade.preflight.facts import Finding, Severity
-from orchestrator.upgrade.steps import KubeadmParams, kubeadm_command
-from orchestrator.upgrade.trial import facts
-from orchestrator.upgrade.trial.facts import TrialPhase
-from orchestrator.upgrade.trial.plan import FinishBuilder, ReturningControlPlane, TrialBuilder, TrialRollback, rollback
+from orchestrator.maintenance.findings import Finding, Severity
 from tests.fakes.situations import CONFIGURATION, V135, V136, V137, at, plane, situation
 from tests.fakes.world import FLAGS
 

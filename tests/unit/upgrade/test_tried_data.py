@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from orchestrator.upgrade.try_data.facts import findings, not_tried, parse_try, without_known
+from orchestrator.commands.upgrade.try_data.facts import findings, not_tried, parse_try, without_known
 
 WEB = "deployments/shop/web"
 UNSERVED = ("unserved", 0, "")

@@ -6,19 +6,19 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.services import ClusterServices, HostServices
+from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
+from orchestrator.commands.upgrade.services import checks, facts, output, plan
+from orchestrator.commands.upgrade.services.facts import RefusedSetting
+from orchestrator.commands.upgrade.services.plan import ServiceLayout
+from orchestrator.commands.upgrade.services.rollback_target import rollback_target
+from orchestrator.commands.upgrade.services.steps import SwitchParams, SwitchService
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
-from orchestrator.etcd.members import EtcdFacts, Member
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.programs.files.facts import ProgramFile
-from orchestrator.upgrade.options import HookCommand, UpgradeOptions
-from orchestrator.upgrade.preflight.facts import Membership, MembershipSurvey
-from orchestrator.upgrade.services import checks, facts, output, plan
-from orchestrator.upgrade.services.facts import RefusedSetting
-from orchestrator.upgrade.services.plan import ServiceLayout
-from orchestrator.upgrade.services.rollback_target import rollback_target
-from orchestrator.upgrade.services.steps import SwitchParams, SwitchService
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member
+from orchestrator.maintenance.packages.files.facts import ProgramFile
 from tests.fakes.services import members, placed, section
 from tests.fakes.world import FLAGS
 

@@ -6,15 +6,16 @@ from dataclasses import replace
 import pytest
 
 from orchestrator import suggest
+from orchestrator.commands.upgrade import output as report
+from orchestrator.commands.upgrade import summary
+from orchestrator.commands.upgrade.command import PreparedUpgrade
+from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.findings import Finding, Severity, accept_flags, findings_text, refusal
+from orchestrator.maintenance.rolling.durations import durations, node_kind, step_name
 from orchestrator.output import bodies
-from orchestrator.upgrade import output as report
-from orchestrator.upgrade import summary
-from orchestrator.upgrade.command import PreparedUpgrade
-from orchestrator.upgrade.options import HookCommand, UpgradeOptions
-from orchestrator.upgrade.plan import UpgradeNode, upgrade
-from orchestrator.upgrade.preflight.facts import Finding, Severity
 from tests.fakes import steps
 from tests.fakes.mentions import Mentions
 from tests.fakes.terminal import ROWS
@@ -102,14 +103,14 @@ def test_nodes_with_the_same_steps_share_a_line():
 def test_notes_and_accepted_errors_need_verbose():
     findings = [BAD, MILD, Finding("HeldPackages", Severity.NOTE, "node-1", "held", "")]
 
-    brief, full = (report.findings_text(findings, [BAD.check], verbose=verbose) for verbose in (False, True))
+    brief, full = (findings_text(findings, [BAD.check], verbose=verbose) for verbose in (False, True))
 
     assert [f.check for f in findings if f.check in brief] == ["Containerd"]
     assert all(f.check in full for f in findings)
 
 
 def test_kubeadms_check_name_keeps_its_dash():
-    assert report.accept_flags([replace(BAD, check="Port-6443")]) == ("--accept Port-6443",)
+    assert accept_flags([replace(BAD, check="Port-6443")]) == ("--accept Port-6443",)
 
 
 def test_steps_show_their_variant():
@@ -137,29 +138,29 @@ def test_accepted_finding_has_no_hint():
 def test_equal_findings_of_several_nodes_are_one():
     other = Finding(BAD.check, BAD.severity, "node-3", BAD.text, BAD.remedy)
 
-    assert report.findings_text([BAD, MILD, other], ()).count("SystemVerification (node-1, node-3)") == 1
+    assert findings_text([BAD, MILD, other], ()).count("SystemVerification (node-1, node-3)") == 1
 
 
 def test_a_diff_is_shown_with_its_finding():
-    assert "    | --- a\n    | +++ b" in report.findings_text([DIFF], ())
+    assert "    | --- a\n    | +++ b" in findings_text([DIFF], ())
 
 
 def test_refusal_offers_accept_only_for_errors():
     forbidden = Finding("EtcdQuorum", Severity.FORBIDDEN, "cluster", "one is down", "bring it back")
 
-    why, _ = report.refusal([forbidden, BAD])
+    why, _ = refusal([forbidden, BAD])
     assert "--accept SystemVerification" in why
     assert "--accept EtcdQuorum" not in why
-    assert report.accept_flags([forbidden, BAD]) == ()
+    assert accept_flags([forbidden, BAD]) == ()
 
 
 def test_durations_fall_back_to_a_node_with_the_same_role():
     steps = list(plan().steps())
     took = {step.id: 7.0 for step in steps if step.node in ("cp-1", "w-0") and step.action == "kubelet.upgrade"}
-    known = report.durations([(plan(), took)])
+    known = durations([(plan(), took)])
 
     found = {
-        (step.node): known.get((report.step_name(step), report.node_kind(step, plan())))
+        (step.node): known.get((step_name(step), node_kind(step, plan())))
         for step in steps
         if step.action == "kubelet.upgrade"
     }
@@ -170,7 +171,7 @@ def test_durations_fall_back_to_a_node_with_the_same_role():
 def test_a_plan_without_control_plane_nodes_has_only_workers():
     step = steps.step("node.cordon", "a")
 
-    assert report.node_kind(step, Plan("x", "x", (Wave((Lane("a", (step,)),)),))) == "worker"
+    assert node_kind(step, Plan("x", "x", (Wave((Lane("a", (step,)),)),))) == "worker"
 
 
 @pytest.mark.parametrize("accepted", [(), ("SystemVerification",)])

@@ -5,14 +5,14 @@ from dataclasses import fields, replace
 import msgspec
 import pytest
 
-from orchestrator.drain.strategy import STRATEGIES, choose_strategy
+from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.plan import PAUSES, UpgradeNode, check, control_plane_order, upgrade, workers_mode
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
-from orchestrator.system.command import SystemOptions
-from orchestrator.system.plan import HostTask
-from orchestrator.upgrade.options import HookCommand, UpgradeOptions
-from orchestrator.upgrade.plan import PAUSES, UpgradeNode, check, control_plane_order, upgrade, workers_mode
+from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strategy
+from orchestrator.maintenance.system.options import SystemOptions
+from orchestrator.maintenance.system.plan import HostTask
 from tests.fakes.steps import KINDS
 from tests.fakes.world import FLAGS
 

@@ -11,17 +11,17 @@ from msgspec import structs
 
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BackupError, CommandFailed, FactUnreadable, HostUnreachable, SnapshotInvalid, StoreError
-from orchestrator.etcd.backup import catalogue
-from orchestrator.etcd.backup.destinations.directory import DirectoryStore
-from orchestrator.etcd.backup.encryption import unpack
-from orchestrator.etcd.backup.plan import undo
-from orchestrator.etcd.backup.records import KeyHash
-from orchestrator.etcd.backup.recovery_archive import read
-from orchestrator.etcd.backup.recovery_set import CONFIGMAPS, KUBELET, PKI
-from orchestrator.etcd.backup.take_snapshot import read_record
-from orchestrator.etcd.hosts import parse_hash
-from orchestrator.etcd.queries import ETCD_HASH
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backups.plan import undo
+from orchestrator.maintenance.backups.recovery_archive import read
+from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, KUBELET, PKI
+from orchestrator.maintenance.backups.take_snapshot import read_record
+from orchestrator.maintenance.etcd.hosts import parse_hash
+from orchestrator.maintenance.etcd.queries import ETCD_HASH
+from orchestrator.maintenance.storage import catalogue
+from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
+from orchestrator.maintenance.storage.encryption import unpack
+from orchestrator.maintenance.storage.records import KeyHash
 from tests.fakes import boltfiles
 from tests.fakes.crash import Life
 from tests.fakes.site_machines import SECRET, snapshot_of

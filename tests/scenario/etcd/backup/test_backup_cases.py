@@ -11,6 +11,8 @@ from pathlib import Path
 import pyrage
 import pytest
 
+from orchestrator.commands.etcd.backup import monitoring
+from orchestrator.commands.etcd.output import table
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Needed, Plan
@@ -29,16 +31,15 @@ from orchestrator.errors import (
     SnapshotInvalid,
     StoreError,
 )  # fmt: skip
-from orchestrator.etcd import status as etcds
-from orchestrator.etcd.backup import command as backups
-from orchestrator.etcd.backup import monitoring, retention
-from orchestrator.etcd.backup import repository as library
-from orchestrator.etcd.backup.plan import BackupRequest
-from orchestrator.etcd.backup.recovery_set import PKI
-from orchestrator.etcd.backup.repository import Copy
-from orchestrator.etcd.output import table
-from orchestrator.etcd.queries import RESTORE_TOOL
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups import repository as library
+from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.backups.recovery_set import PKI
+from orchestrator.maintenance.backups.repository import Copy
+from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
+from orchestrator.maintenance.storage import retention
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSiteView

@@ -23,11 +23,12 @@ from orchestrator.errors import (
     OrchestratorError,
     StoreError,
 )
-from orchestrator.etcd.backup import catalogue, repository
-from orchestrator.etcd.backup.destinations.directory import DirectoryStore
-from orchestrator.etcd.backup.encryption import unpack
-from orchestrator.etcd.backup.snapshot.snapshot import examine
-from orchestrator.etcd.backup.take_snapshot import read_record
+from orchestrator.maintenance.backups import repository
+from orchestrator.maintenance.backups.take_snapshot import read_record
+from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.storage import catalogue
+from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
+from orchestrator.maintenance.storage.encryption import unpack
 from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.site_machines import SECRET

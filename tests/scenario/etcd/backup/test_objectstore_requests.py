@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from orchestrator.errors import StoreError
-from orchestrator.etcd.backup.destinations.url import open_store
+from orchestrator.maintenance.storage.destinations.url import open_store
 
 NOTHING = b'<?xml version="1.0"?><ListBucketResult></ListBucketResult>'
 

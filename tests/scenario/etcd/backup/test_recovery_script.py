@@ -3,7 +3,7 @@
 import io
 import tarfile
 
-from orchestrator.etcd.backup.steps import _COLLECT
+from orchestrator.maintenance.backups.steps import _COLLECT
 from tests.fakes.processes import told_by_pidof
 from tests.fakes.rootedhost import RootedHost
 

@@ -14,12 +14,12 @@ import pytest
 
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.errors import BadUsage, HostError, StoreError
-from orchestrator.etcd.backup.destinations import base as stores
-from orchestrator.etcd.backup.destinations.directory import DirectoryStore
-from orchestrator.etcd.backup.destinations.host import HostStore
-from orchestrator.etcd.backup.destinations.object_store import ObjectStore, explain
-from orchestrator.etcd.backup.destinations.sftp import AccountStore
-from orchestrator.etcd.backup.destinations.url import missing_directory, open_store, split_file
+from orchestrator.maintenance.storage.destinations import base as stores
+from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
+from orchestrator.maintenance.storage.destinations.host import HostStore
+from orchestrator.maintenance.storage.destinations.object_store import ObjectStore, explain
+from orchestrator.maintenance.storage.destinations.sftp import AccountStore
+from orchestrator.maintenance.storage.destinations.url import missing_directory, open_store, split_file
 from tests.fakes.hosts import HereAsRoot, local, machine
 
 #: More than one part of an upload, and of no round size.

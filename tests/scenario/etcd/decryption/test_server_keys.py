@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from orchestrator.errors import Refused
-from orchestrator.etcd.decryption import check, facts
+from orchestrator.maintenance.backups.decryption import check, facts
 from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider, read_on_host
 from tests.fakes.processes import told_by_pidof
 from tests.fakes.rootedhost import RootedHost

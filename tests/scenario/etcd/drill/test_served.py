@@ -16,7 +16,7 @@ import pytest
 from orchestrator.cli.main import main
 from orchestrator.cluster.client import this_machine
 from orchestrator.engine.host import Completed
-from orchestrator.etcd.drill.temporary_server import MANIFEST
+from orchestrator.maintenance.backups.drill.temporary_server import MANIFEST
 from orchestrator.operations import App
 from tests.fakes import boltfiles
 

@@ -23,7 +23,7 @@ HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrn
 def test_listening_control_plane_port_marks_the_machine_as_in_use(tmp_path, table, line, said):
     (tmp_path / "net").mkdir()
     (tmp_path / "net" / table).write_text(f"{HEAD}{line}\n")
-    script = scripts.whole("etcd/rebuild/occupied.sh")
+    script = scripts.whole("maintenance/components/occupied.sh")
     for place in ("/proc", "/etc", "/var"):
         script = script.replace(f"{place}/", f"{tmp_path}/")
 

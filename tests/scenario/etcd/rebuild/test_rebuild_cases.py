@@ -11,15 +11,9 @@ import msgspec
 import pyrage
 import pytest
 
-from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.engine.runner import StepContext
-from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
-from orchestrator.etcd.backup import encryption, records
-from orchestrator.etcd.backup.records import Part, Peer, Record
-from orchestrator.etcd.backup.repository import Repository
-from orchestrator.etcd.rebuild import command as rebuilds
-from orchestrator.etcd.rebuild import plan as planner
-from orchestrator.etcd.rebuild.steps import (
+from orchestrator.commands.etcd.rebuild import command as rebuilds
+from orchestrator.commands.etcd.rebuild import plan as planner
+from orchestrator.commands.etcd.rebuild.steps import (
     WORKERS_S,
     BringFiles,
     FinishRebuild,
@@ -29,7 +23,14 @@ from orchestrator.etcd.rebuild.steps import (
     UndoRebuild,
     WaitForNodes,
 )
-from orchestrator.etcd.restore.command import clear
+from orchestrator.commands.etcd.restore.command import clear
+from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
+from orchestrator.maintenance.backups.repository import Repository
+from orchestrator.maintenance.snapshots.snapshot import Peer
+from orchestrator.maintenance.storage import encryption, records
+from orchestrator.maintenance.storage.records import Part, Record
 from tests.fakes.encryption import NEW, SECRET, configuration, encrypted
 from tests.fakes.newmachines import NewMachine, NewMachines
 from tests.fakes.recoverysets import answer, archive, snapshot, texts

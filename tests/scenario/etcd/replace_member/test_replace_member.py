@@ -8,16 +8,17 @@ from msgspec.structs import replace
 
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.node_lock import NodeLock
+from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
+from orchestrator.commands.etcd.recovery.cleanup import cleanup_plan
+from orchestrator.commands.etcd.replace_member import command as replacements
+from orchestrator.commands.etcd.replace_member import plan as planner
+from orchestrator.commands.etcd.replace_member import steps as actions
+from orchestrator.commands.etcd.replace_member.output import result_text
 from orchestrator.engine.plan import Blocked, Done
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, HostUnreachable, Refused
-from orchestrator.etcd.preflight.facts import PREREQUISITES
-from orchestrator.etcd.quorum import ask_members
-from orchestrator.etcd.replace_member import command as replacements
-from orchestrator.etcd.replace_member import plan as planner
-from orchestrator.etcd.replace_member import steps as actions
-from orchestrator.etcd.replace_member.output import result_text
-from orchestrator.etcd.restore.cleanup import cleanup_plan
 from orchestrator.kube.lease import KubeLeases
+from orchestrator.maintenance.etcd.member_changes import MemberParams
+from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.operations import App
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
@@ -25,7 +26,7 @@ from tests.fakes.prerequisites import prerequisites
 from tests.fakes.replacing import LOST, RingWorld
 from tests.fakes.site_world import At
 
-MEMBER = actions.MemberParams(
+MEMBER = MemberParams(
     plan="replace-1", member=LOST, peers=("https://198.18.0.13:2380",), data="/var/lib/etcd",
     others=("cp-1", "cp-2"), old=("3",),
 )  # fmt: skip

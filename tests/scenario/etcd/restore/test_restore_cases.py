@@ -8,20 +8,20 @@ import pytest
 
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.cluster.inventory import node_at, save_nodes
+from orchestrator.commands.etcd.restore import command as restores
+from orchestrator.commands.etcd.restore import plan as planner
+from orchestrator.commands.etcd.restore.command import MARGIN, RestoreOptions
+from orchestrator.commands.etcd.restore.plan import RAISED
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
-from orchestrator.etcd.backup import records
-from orchestrator.etcd.backup.records import Part, Peer, Record
-from orchestrator.etcd.backup.repository import Repository, default_directory
-from orchestrator.etcd.backup.snapshot.snapshot import examine
-from orchestrator.etcd.hosts import parse_host
-from orchestrator.etcd.queries import ETCD_HOST, RESTORE_TOOL
-from orchestrator.etcd.restore import command as restores
-from orchestrator.etcd.restore import plan as planner
-from orchestrator.etcd.restore.command import MARGIN, RestoreOptions
-from orchestrator.etcd.restore.plan import RAISED
-from orchestrator.steps.static_pod_steps import RESTORE
+from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.maintenance.components.static_pod_steps import RESTORE
+from orchestrator.maintenance.etcd.hosts import parse_host
+from orchestrator.maintenance.etcd.queries import ETCD_HOST, RESTORE_TOOL
+from orchestrator.maintenance.snapshots.snapshot import Peer, examine
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.records import Part, Record
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import field

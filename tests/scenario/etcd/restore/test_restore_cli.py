@@ -6,14 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.commands.etcd.replace_member.plan import replace as replace_member
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.errors import CommandFailed, HostUnreachable, Interrupted, Locked
-from orchestrator.etcd.replace_member.plan import replace as replace_member
-from orchestrator.etcd.replace_member.steps import MemberParams
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.operations import App, RunOutcome
-from orchestrator.steps.static_pod_steps import ControlPlane
 from tests.fakes.restores import restore_plan
 from tests.fakes.terminal import on_terminal
 

@@ -6,14 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cluster.facts.layout import LAYOUT
+from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
+from orchestrator.commands.etcd.restore.encryption import require_decryption
+from orchestrator.commands.etcd.restore.kubeadm_version import KeepKubeadmVersion
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import ApiForbidden, Refused
-from orchestrator.etcd.backup.repository import VerifiedSnapshot
-from orchestrator.etcd.backup.snapshot.snapshot import examine
-from orchestrator.etcd.hosts import EtcdHost
-from orchestrator.etcd.preflight.facts import PREREQUISITES
-from orchestrator.etcd.restore.encryption import require_decryption
-from orchestrator.etcd.restore.kubeadm_version import KeepKubeadmVersion
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.maintenance.snapshots.snapshot import examine
 from tests.fakes import boltfiles
 from tests.fakes.encryption import NEW, OLD, PLAIN, SECRET, configuration, encrypted, provider
 from tests.fakes.prerequisites import prerequisites

@@ -6,11 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.engine.runner import StepContext
-from orchestrator.errors import CommandFailed, FactUnreadable, HostError
-from orchestrator.etcd.restore import plan as restore
-from orchestrator.etcd.restore.steps import (
+from orchestrator.commands.etcd.restore import plan as restore
+from orchestrator.commands.etcd.restore.steps import (
     FetchOldData,
     ForgetOldData,
     PutOldDataBack,
@@ -19,7 +16,10 @@ from orchestrator.etcd.restore.steps import (
     StageData,
     SwapData,
 )
-from orchestrator.steps.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
+from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import CommandFailed, FactUnreadable, HostError
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from tests.fakes.matrix import sample, variants
 from tests.fakes.restorehost import MANIFEST, MOST, STATIC, RestoreHost
 from tests.fakes.restores import restore_plan

@@ -6,17 +6,17 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.commands.etcd.restore import plan as restore
+from orchestrator.commands.etcd.restore import verify
+from orchestrator.commands.etcd.restore.steps import CompareStates, UpdateKubeadmDataDir, comparison_path
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiForbidden, ApiUnreachable, HostUnreachable
-from orchestrator.etcd.backup import records
-from orchestrator.etcd.backup.snapshot import diff
-from orchestrator.etcd.restore import plan as restore
-from orchestrator.etcd.restore import verify
-from orchestrator.etcd.restore.steps import CompareStates, UpdateKubeadmDataDir, comparison_path
 from orchestrator.kube.model import LeaseRenewal, Node, OwnerRef, Pod, Workload
-from orchestrator.steps.static_pod_steps import ControlPlane
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.snapshots import diff
+from orchestrator.maintenance.storage import records
 from tests.fakes import steps
 from tests.fakes.boltfiles import Keys, snapshot
 from tests.fakes.restores import restore_plan

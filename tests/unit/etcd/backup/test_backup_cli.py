@@ -14,11 +14,12 @@ import pyrage
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.commands.etcd.backup import monitoring
 from orchestrator.errors import Refused
-from orchestrator.etcd.backup import monitoring, records
-from orchestrator.etcd.backup.records import Part, Record
-from orchestrator.etcd.backup.repository import default_directory
 from orchestrator.features import load, run_kind
+from orchestrator.maintenance.backups.repository import default_directory
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.records import Part, Record
 from orchestrator.operations import App
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 from pyrage import x25519
 
 from orchestrator.errors import BadUsage, SnapshotInvalid, StoreError
-from orchestrator.etcd.backup import encryption as module
-from orchestrator.etcd.backup.encryption import pack, unpack
-from orchestrator.etcd.backup.keys import check_recipients
-from orchestrator.etcd.backup.records import Part
+from orchestrator.maintenance.storage import encryption as module
+from orchestrator.maintenance.storage.encryption import pack, unpack
+from orchestrator.maintenance.storage.keys import check_recipients
+from orchestrator.maintenance.storage.records import Part
 from tests.fakes.matrix import examples
 
 #: More than one piece, and neither all zeros nor all random.

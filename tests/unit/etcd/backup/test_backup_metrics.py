@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestrator.commands.etcd.backup import metrics
+from orchestrator.commands.etcd.backup.metrics import CopyMetrics, Metrics
 from orchestrator.errors import StoreError
-from orchestrator.etcd.backup import metrics
-from orchestrator.etcd.backup.metrics import CopyMetrics, Metrics
 from tests.fakes.metrics_file import samples
 
 AT = 1795521600.0

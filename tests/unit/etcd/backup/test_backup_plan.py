@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from orchestrator.engine.plan import Plan
-from orchestrator.etcd.backup.plan import KIND, BackupRequest, backup, undo
+from orchestrator.maintenance.backups.plan import KIND, BackupRequest, backup, undo
 from tests.fakes.steps import KINDS
 
 RECIPIENTS = ("age1abc", "age1def")

@@ -4,8 +4,8 @@ import pytest
 
 from orchestrator.cluster.stores import RECORD_BYTES, ReadOnlyView, StoreEntry
 from orchestrator.errors import SnapshotInvalid, StoreError
-from orchestrator.etcd.backup import catalogue, records
-from orchestrator.etcd.backup.records import Part, Record
+from orchestrator.maintenance.storage import catalogue, records
+from orchestrator.maintenance.storage.records import Part, Record
 
 AT = 1795521600.0
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.etcd.backup.snapshot.contents import kubeadm_configuration
+from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
 from tests.fakes.boltfiles import Keys, config_map, snapshot
 
 KUBEADM = b"/registry/configmaps/kube-system/kubeadm-config"

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestrator.errors import BackupError, FactUnreadable, SnapshotInvalid
-from orchestrator.etcd.backup.snapshot import contents
-from orchestrator.etcd.backup.snapshot.contents import OTHER, Cipher, count_objects, form_of, parse_cipher, parse_key
-from orchestrator.etcd.backup.snapshot.diff import LiveKey, compare, compare_live, parse_live
+from orchestrator.maintenance.snapshots import contents
+from orchestrator.maintenance.snapshots.contents import OTHER, Cipher, count_objects, form_of, parse_cipher, parse_key
+from orchestrator.maintenance.snapshots.diff import LiveKey, compare, compare_live, parse_live
 from tests.fakes.boltfiles import Keys, database, snapshot
 
 POD = b"/registry/pods/default/"

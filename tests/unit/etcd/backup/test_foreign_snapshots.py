@@ -11,7 +11,7 @@ import zipfile
 import pytest
 from pyrage import encrypt, x25519
 
-from orchestrator.etcd.backup import encryption
+from orchestrator.maintenance.storage import encryption
 from tests.unit.etcd.backup.test_backup_cli import SNAPSHOT, keep, run  # noqa: F401  a fixture
 
 STATUS = '{"hash":1543879286,"revision":4102,"totalKey":1133,"totalSize":5947392}\n'

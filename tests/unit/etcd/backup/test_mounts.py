@@ -1,6 +1,6 @@
 """Detect a directory on a share from /etc/fstab that is not mounted."""
 
-from orchestrator.etcd.backup.destinations.mounts import missing_mount
+from orchestrator.maintenance.storage.destinations.mounts import missing_mount
 
 
 def test_mounted_share_is_not_accessed_because_it_may_hang(tmp_path):

@@ -8,8 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestrator.errors import SnapshotInvalid
-from orchestrator.etcd.backup import records
-from orchestrator.etcd.backup.records import Drill, KeyHash, Part, Peer, Record
+from orchestrator.maintenance.snapshots.snapshot import Peer
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.records import Drill, KeyHash, Part, Record
 
 AT = 1795521600.0
 NAME = "prod-20261124T120000Z-r4711"

@@ -9,9 +9,10 @@ import pytest
 import yaml
 
 from orchestrator.cluster.facts import kubeadm
+from orchestrator.commands.etcd.rebuild.facts import KubeletHeartbeat, machine_problems, parse_heartbeats, parse_machine
 from orchestrator.errors import BackupError, FactUnreadable, Refused, SnapshotInvalid
-from orchestrator.etcd.backup import recovery_archive as sets
-from orchestrator.etcd.backup.recovery_set import (
+from orchestrator.maintenance.backups import recovery_archive as sets
+from orchestrator.maintenance.backups.recovery_set import (
     CLIENT,
     CONFIGMAPS,
     MANIFESTS,
@@ -28,7 +29,6 @@ from orchestrator.etcd.backup.recovery_set import (
     provider_id_for,
     referenced_files,
 )
-from orchestrator.etcd.rebuild.facts import KubeletHeartbeat, machine_problems, parse_heartbeats, parse_machine
 from tests.fakes.recoverysets import CONFIGURATION, ETCD, FLAGS, RUNTIME, SERVER, answer, archive, texts
 
 ONE, TWO = (NewMember(f"cp-{n}", f"https://198.18.0.1{n}:2380", f"198.18.0.1{n}") for n in (1, 2))

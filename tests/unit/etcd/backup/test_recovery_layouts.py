@@ -7,8 +7,8 @@ import pytest
 
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.errors import BackupError, FactUnreadable, Refused
-from orchestrator.etcd.backup import recovery_archive as sets
-from orchestrator.etcd.backup.recovery_set import LAYOUT, PKI, NewMember
+from orchestrator.maintenance.backups import recovery_archive as sets
+from orchestrator.maintenance.backups.recovery_set import LAYOUT, PKI, NewMember
 from tests.fakes.recoverysets import archive, texts
 
 KUBESPRAY = HostLayout(pki="/etc/kubernetes/ssl", kubelet_config="/etc/kubernetes/kubelet-config.yaml")

@@ -7,16 +7,17 @@ import re
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.commands.etcd.backup import cli
+from orchestrator.commands.etcd.contents import cli as command
+from orchestrator.commands.etcd.contents import output as report
+from orchestrator.commands.etcd.contents.output import ChangeFilter, Side
 from orchestrator.errors import BadUsage, Refused, SnapshotInvalid
-from orchestrator.etcd.backup import cli, records
-from orchestrator.etcd.backup.snapshot import cli as command
-from orchestrator.etcd.backup.snapshot import output as report
-from orchestrator.etcd.backup.snapshot.contents import count_objects, parse_key
-from orchestrator.etcd.backup.snapshot.diff import Change
-from orchestrator.etcd.backup.snapshot.output import ChangeFilter, Side
-from orchestrator.etcd.backup.snapshot.snapshot import examine
-from orchestrator.etcd.hosts import Etcd, EtcdHost
-from orchestrator.etcd.members import EtcdFacts, Member, MemberStatus
+from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
+from orchestrator.maintenance.snapshots.contents import count_objects, parse_key
+from orchestrator.maintenance.snapshots.diff import Change
+from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.storage import records
 from orchestrator.output import bodies
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import Keys, snapshot

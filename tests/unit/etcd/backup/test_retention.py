@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestrator.errors import BadUsage
-from orchestrator.etcd.backup import retention
-from orchestrator.etcd.backup.records import Drill, Part, Record, snapshot_name
-from orchestrator.etcd.backup.retention import RetentionPolicy, format_age
+from orchestrator.maintenance.storage import retention
+from orchestrator.maintenance.storage.records import Drill, Part, Record, snapshot_name
+from orchestrator.maintenance.storage.retention import RetentionPolicy, format_age
 
 HOUR = 3600.0
 DAY = 86400.0

@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from orchestrator.etcd.backup.records import Drill, Part, Record
-from orchestrator.etcd.backup.retention import RetentionPolicy, RetentionResult, evaluate, stored_bytes
+from orchestrator.maintenance.storage.records import Drill, Part, Record
+from orchestrator.maintenance.storage.retention import RetentionPolicy, RetentionResult, evaluate, stored_bytes
 from tests.fakes.matrix import examples
 
 HOUR = 3600.0

@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import SnapshotInvalid
-from orchestrator.etcd.backup.records import Peer
-from orchestrator.etcd.backup.snapshot import bbolt, mvcc
-from orchestrator.etcd.backup.snapshot.snapshot import entries, examine, is_intact
+from orchestrator.maintenance.snapshots import bbolt, mvcc
+from orchestrator.maintenance.snapshots.snapshot import Peer, entries, examine, is_intact
 from tests.fakes import boltfiles
 from tests.fakes.boltfiles import LEAF, PAGE, Keys, Pages, field, opened, resealed, revision, sealed, varint
 

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from orchestrator.errors import SnapshotInvalid
-from orchestrator.etcd.backup.snapshot.snapshot import Snapshot, entries, examine
+from orchestrator.maintenance.snapshots.snapshot import Snapshot, entries, examine
 from tests.fakes import boltfiles
 from tests.fakes.boltfiles import PAGE, Keys, opened, sealed
 from tests.fakes.matrix import WHOLE, examples

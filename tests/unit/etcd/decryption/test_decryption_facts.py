@@ -5,9 +5,9 @@ import json
 import pytest
 import yaml
 
-from orchestrator.etcd.decryption import facts
-from orchestrator.etcd.decryption.facts import EncryptionConfiguration, group_stored, parse_configuration
-from orchestrator.etcd.decryption.samples import find_wrong_secrets
+from orchestrator.maintenance.backups.decryption import facts
+from orchestrator.maintenance.backups.decryption.facts import EncryptionConfiguration, group_stored, parse_configuration
+from orchestrator.maintenance.backups.decryption.samples import find_wrong_secrets
 from tests.fakes.encryption import IDENTITY, NEW, OLD, PLAIN, SECRET, configuration, encrypted, provider
 
 PATH = "/etc/kubernetes/enc.yaml"

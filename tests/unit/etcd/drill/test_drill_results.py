@@ -9,16 +9,16 @@ import pytest
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BackupError, BadUsage
-from orchestrator.etcd.backup.records import KeyHash
-from orchestrator.etcd.backup.snapshot.contents import Kind
-from orchestrator.etcd.drill.output import summary
-from orchestrator.etcd.drill.results import (
+from orchestrator.maintenance.backups.drill.results import (
     add_api_server,
     check_decryption,
     compare,
     objects_by_resource,
     only_encrypted,
+    summary,
 )
+from orchestrator.maintenance.snapshots.contents import Kind
+from orchestrator.maintenance.storage.records import KeyHash
 
 STATUS = (Path(__file__).parents[2] / "facts" / "etcd" / "status.three.json").read_text()
 REVISION = min(each["Status"]["header"]["revision"] for each in json.loads(STATUS))

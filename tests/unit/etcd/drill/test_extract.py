@@ -4,9 +4,7 @@ import json
 
 import pytest
 
-from orchestrator.errors import BackupError, BadUsage, FactUnreadable
-from orchestrator.etcd.backup.snapshot.contents import parse_key
-from orchestrator.etcd.drill.extract import (
+from orchestrator.commands.etcd.drill.extract import (
     ObjectRef,
     find_similar,
     has_kind,
@@ -14,6 +12,8 @@ from orchestrator.etcd.drill.extract import (
     parse_object,
     parse_reference,
 )
+from orchestrator.errors import BackupError, BadUsage, FactUnreadable
+from orchestrator.maintenance.snapshots.contents import parse_key
 
 KEYS = tuple(
     parse_key(f"/registry/{path}".encode())

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.facts.kubeadm import Manifest
-from orchestrator.etcd.hosts import EtcdHost
-from orchestrator.etcd.preflight.facts import api_check_obstacles, host_obstacles
+from orchestrator.commands.etcd.preflight.facts import api_check_obstacles, host_obstacles
+from orchestrator.maintenance.etcd.hosts import EtcdHost
 from tests.fakes.certificates import DAY_S, Certificates
 from tests.fakes.prerequisites import prerequisites
 from tests.fakes.services import section

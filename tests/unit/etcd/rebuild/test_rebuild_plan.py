@@ -2,9 +2,8 @@
 
 import pytest
 
-from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.etcd.rebuild import plan as rebuild
-from orchestrator.etcd.rebuild.steps import (
+from orchestrator.commands.etcd.rebuild import plan as rebuild
+from orchestrator.commands.etcd.rebuild.steps import (
     BringFiles,
     BringParams,
     FinishRebuild,
@@ -15,8 +14,9 @@ from orchestrator.etcd.rebuild.steps import (
     UndoRebuild,
     WaitForNodes,
 )
-from orchestrator.etcd.restore.plan import initial_cluster
-from orchestrator.steps.static_pod_steps import ControlPlane
+from orchestrator.commands.etcd.restore.plan import initial_cluster
+from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from tests.fakes.time import FakeClock
 
 ALL = ["cp-1", "cp-2"]

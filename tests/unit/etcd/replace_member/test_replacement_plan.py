@@ -3,12 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from orchestrator.commands.etcd.replace_member import plan as planner
+from orchestrator.commands.etcd.replace_member import steps as actions
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
-from orchestrator.etcd.replace_member import plan as planner
-from orchestrator.etcd.replace_member import steps as actions
+from orchestrator.maintenance.etcd.member_changes import MemberParams
 
-MEMBER = actions.MemberParams(
+MEMBER = MemberParams(
     plan="replace-1", member="cp-3", peers=("https://198.18.0.3:2380",), data="/var/lib/etcd",
     others=("cp-1", "cp-2"), old=("cc",),
 )  # fmt: skip

@@ -7,14 +7,9 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.pod_logs import CRASHES
-from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
-from orchestrator.engine.runner import StepContext
-from orchestrator.errors import HostUnreachable
-from orchestrator.etcd.hosts import MovedManifest
-from orchestrator.etcd.restore import plan as restore
-from orchestrator.etcd.restore.kubeadm_version import KubeadmVersionParams
-from orchestrator.etcd.restore.steps import (
+from orchestrator.commands.etcd.restore import plan as restore
+from orchestrator.commands.etcd.restore.kubeadm_version import KubeadmVersionParams
+from orchestrator.commands.etcd.restore.steps import (
     FetchOldData,
     ForgetOldData,
     PutOldDataBack,
@@ -24,7 +19,12 @@ from orchestrator.etcd.restore.steps import (
     SwapData,
     WaitForQuorum,
 )
-from orchestrator.steps.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
+from orchestrator.engine.host import Completed
+from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import HostUnreachable
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
+from orchestrator.maintenance.etcd.hosts import MovedManifest
 from tests.fakes import steps
 from tests.fakes.restores import restore_plan
 from tests.fakes.time import FakeClock

@@ -6,15 +6,15 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.kubeadm import data_dir, with_data_dir
+from orchestrator.commands.etcd.restore import output as restores
+from orchestrator.commands.etcd.restore.checks import RestoredCluster, RestoreFinding, findings, renewed_leases
 from orchestrator.errors import FactUnreadable
-from orchestrator.etcd.backup.snapshot import diff
-from orchestrator.etcd.backup.snapshot.contents import Key
-from orchestrator.etcd.backup.snapshot.diff import Change, ChangeGroup, RestoreDiff
-from orchestrator.etcd.restore import output as restores
-from orchestrator.etcd.restore.checks import RestoredCluster, RestoreFinding, findings, renewed_leases
-from orchestrator.etcd.restore.schema import OldDataShape
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
+from orchestrator.maintenance.snapshots import diff
+from orchestrator.maintenance.snapshots.contents import Key
+from orchestrator.maintenance.snapshots.diff import Change, ChangeGroup, RestoreDiff
 from orchestrator.output import bodies
+from orchestrator.output.run_result import OldDataShape
 from orchestrator.output.text import folded
 from tests.fakes.terminal import COLUMNS, terminal
 

@@ -1,7 +1,0 @@
-# Report what this host lacks for a certificate change. The arguments are the binaries that the run calls.
-. ./cluster/facts/frame.sh; . ./certificates/places.sh
-for binary; do command -v "$binary" > /dev/null || head missing "$binary"; done
-for directory in "$pki" /etc/kubernetes "$pods" "${pending%/*}"; do
-  [ ! -d "$directory" ] || [ -w "$directory" ] || head read-only "$directory"
-done
-ask kubelet systemctl show --property=LoadState --value kubelet

@@ -1,2 +1,0 @@
-. ./certificates/published.sh
-section unpublished unpublished

@@ -1,2 +1,0 @@
-. ./cluster/facts/frame.sh; . ./certificates/places.sh
-[ ! -e "$pending" ] || head pending

@@ -1,3 +1,0 @@
-# $1 the namespace, $2 `KIND/NAME`, $3 a merge patch
-. ./certificates/ask_cluster.sh
-kube patch -n "$1" "$2" --type=merge -p "$3"

@@ -1,5 +1,0 @@
-set -eu
-. ./certificates/places.sh
-rm -f "$pki/ca-signer.crt"
-[ ! -d "$stage" ] || { rm -rf "$stage.part"; mv "$stage" "$stage.part"; }
-rm -rf "$stage.part"

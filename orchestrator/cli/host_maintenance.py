@@ -1,0 +1,167 @@
+"""What `os-upgrade` and `reboot` share: their flags, and how they run."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated
+
+import typer
+
+from orchestrator.accepting import accepted_names
+from orchestrator.cli import perform, run_metrics
+from orchestrator.cli.context import application, split
+from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.metrics_file import MetricsFile
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Accept, Common, Quiet
+from orchestrator.cli.output import discard, say
+from orchestrator.cluster.connection import DryRun
+from orchestrator.engine import journal, runs
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance import findings as maintenance_findings
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.findings import accept_flags, finding_list, findings_text, refusal
+from orchestrator.maintenance.health.soak import SoakParams
+from orchestrator.maintenance.machines.add.command import check_accepted
+from orchestrator.maintenance.rolling.durations import durations, estimated_duration, step_name
+from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
+from orchestrator.maintenance.system import command as maintenance
+from orchestrator.maintenance.system import output as report
+from orchestrator.maintenance.system.options import HostOptions, SystemOptions
+from orchestrator.maintenance.system.readiness import ACCEPTABLE
+from orchestrator.maintenance.system.reboot_steps import RebootParams
+from orchestrator.operations import App, RunOutcome
+from orchestrator.text import names
+
+STRATEGY_PANEL = "Strategy"
+MaxUnavailable = Annotated[
+    int,
+    typer.Option(
+        "--max-unavailable", metavar="N", min=1, rich_help_panel=STRATEGY_PANEL,
+        help="How many workers may be out of service at once.",
+    ),
+]  # fmt: skip
+Canary = Annotated[
+    int,
+    typer.Option(
+        "--canary", metavar="N", min=0, show_default="none", rich_help_panel=STRATEGY_PANEL,
+        help="Finish this many nodes before starting on the rest.",
+    ),
+]  # fmt: skip
+Soak = Annotated[
+    str,
+    typer.Option(
+        "--soak", metavar="DURATION", rich_help_panel=STRATEGY_PANEL,
+        help="How long the cluster must stay healthy after the --canary nodes.",
+    ),
+]  # fmt: skip
+RebootTimeout = Annotated[
+    str, typer.Option("--reboot-timeout", metavar="DURATION", help="How long to wait for a node after its reboot.")
+]
+#: A shorter timeout is most likely a typo.
+SHORTEST_REBOOT_S = 60.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MaintenanceFlags:
+    """The options of both commands."""
+
+    max_unavailable: MaxUnavailable = 1
+    canary: Canary = 0
+    soak: Soak = "0"
+    reboot_timeout: RebootTimeout = "20m"
+    accept: Accept = None
+    metrics_file: MetricsFile = None
+    quiet: Quiet = False
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerStrategy:
+    """How workers are updated."""
+
+    name: str
+    machines: Machines = NO_MACHINES
+    files: tuple[str, ...] = ()
+
+
+def maintain_hosts(
+    selection: NodeSelection,
+    hosts: HostOptions,
+    strategy: WorkerStrategy,
+    *,
+    flags: MaintenanceFlags,
+    drains: DrainFlags,
+    common: Common,
+) -> None:
+    """Build the plan, confirm it, and run it. Without a selection of packages, nodes are only rebooted."""
+    selection.check()
+    if flags.soak != "0" and not flags.canary:
+        raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
+    accept = _accepted(flags.accept)
+    updates = hosts.selection is not None
+    kind = "os-upgrade" if updates else "reboot"
+    soak_s, reboot_timeout_s = duration(flags.soak, "--soak"), duration(flags.reboot_timeout, "--reboot-timeout")
+    if reboot_timeout_s < SHORTEST_REBOOT_S:
+        text = f'--reboot-timeout "{flags.reboot_timeout}" is too short: a host may take minutes to boot'
+        raise BadUsage(text, remedy="use 5m or more, or the default of 20m")
+    params, drain_timeout_s = drain_params(drains), duration(drains.drain_timeout, "--drain-timeout") or None
+    metadata = run_metrics.begin(flags.metrics_file, common, command=kind)
+    app, log = application(common, quiet=flags.quiet), discard if flags.quiet else say
+    options = SystemOptions(
+        name=runs.plan_name(kind, app.clock.wall()),
+        owner=app.owner,
+        flags=params,
+        drain_timeout_s=drain_timeout_s,
+        max_unavailable=flags.max_unavailable,
+        reason="operating system updates" if updates else "reboot",
+        reboot_timeout_s=reboot_timeout_s,
+        kind=kind,
+        nodes=selection.resolve(app),
+        hosts=hosts,
+        strategy=strategy.name,
+        machines=strategy.machines,
+        files=strategy.files,
+        accept=accept,
+        canary=flags.canary,
+        soak_s=soak_s,
+    )
+    prepared = maintenance.prepare(app, options, log)
+    if unaccepted := maintenance_findings.unaccepted(prepared.findings, accept):
+        why, remedy = refusal(unaccepted, "the OS upgrade" if updates else "the reboot")
+        raise Refused(why, remedy=remedy, with_flags=accept_flags(unaccepted))
+    took = durations(run for previous in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(previous))
+    if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
+        log(report.text(prepared.work, took))
+    else:
+        for warning in report.release_warnings(prepared.work):
+            log(warning)
+    if findings := findings_text(prepared.findings, accept, verbose=app.settings.verbose):
+        log(findings)
+    if prepared.why:
+        log(f"Using strategy {prepared.strategy}: {prepared.why}")
+    took |= {(step_name(step), step.node): soak_s for step in prepared.plan.steps_of(SoakParams)}
+    summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
+    outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
+    more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
+    done = "updated" if updates else "rebooted"
+    perform.finish(app, outcome, common.output, done, more=more, table=last_lines(app, prepared.work, outcome))
+
+
+def _accepted(values: list[str] | None) -> tuple[str, ...]:
+    """Return the accepted checks. Other names are passed on to kubeadm, whose checks run on new machines."""
+    kubeadm_checks = [name for name in split(values) if "=" not in name and name != AT_RISK]
+    check_accepted(kubeadm_checks)
+    return accepted_names(values, (*kubeadm_checks, *ACCEPTABLE), limited=(AT_RISK,))
+
+
+def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome) -> str:
+    """Return the result of a run; "" to use the generic result of a dry run."""
+    if work.idle:
+        state = "already up to date" if any(host.system for host in work.hosts.values()) else "no reboot is pending"
+        return f"Nothing to do on {names(list(work.hosts))}: {state}.{perform.suffix(app)}"
+    if not outcome.run:
+        return ""
+    applied = journal.read(runs.directory(outcome.run)).previous
+    rebooted = {step.node for step in outcome.plan.steps_of(RebootParams) if step.id in applied}
+    return f"{report.result(work, rebooted, outcome.took_s)}\nReport: {perform.report_command(outcome)}"

@@ -1,0 +1,25 @@
+"""Find the run that `last` refers to."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+
+from orchestrator.cli.output import say
+from orchestrator.engine import runs as engine_runs
+from orchestrator.engine.plan import display_title
+from orchestrator.maintenance.reports import words
+
+
+def resolve_last(run: str, *, releases: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:
+    """Return the ID and state of the run that `last` refers to, and log it. Otherwise return `run` and ""."""
+    last = engine_runs.last(releases=releases) if run == "last" else None
+    if last is None:
+        return run, ""
+    log(f"last: {last.id} ({display_title(last.title)}), {words.state(last.state)}, started {local_time(last.started)}")
+    return last.id, last.state
+
+
+def local_time(at: float) -> str:
+    """Return a time for people, in the local time zone."""
+    return datetime.fromtimestamp(at).astimezone().strftime("%Y-%m-%d %H:%M:%S")

@@ -1,0 +1,103 @@
+"""Work on a cluster's only control plane node while its API server is down."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, replace
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.inventory import SAVED, nodes_of_run, runs_on, saved_nodes
+from orchestrator.engine import runs
+from orchestrator.engine.journal import Contents
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiUnreachable, Locked
+from orchestrator.features import run_kind
+from orchestrator.kube.kubeconfig import reaching
+from orchestrator.kube.model import Node
+
+#: An older run may not know all current control plane nodes.
+RECENT_S = 86400.0
+
+
+def use_ssh_like(app: Connection, run: Contents) -> None:
+    """Reach hosts by SSH if the run did."""
+    if run.meta.get("ssh"):
+        app.settings = replace(app.settings, ssh=True)
+
+
+@dataclass(frozen=True, slots=True)
+class CachedCluster:
+    """A cluster with one control plane node, whose API server is down."""
+
+    nodes: tuple[Node, ...]  # the control plane node, and the nodes whose kubelet version is known
+    unseen: tuple[str, ...]  # nodes whose hosts did not respond
+    source: str  # where the node list comes from, for messages
+    over: bool  # no upgrade is in progress, so control plane nodes may have joined since
+
+
+def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Callable[[str], None]) -> CachedCluster:
+    """Return the cluster whose only control plane node is `node`. Kubelet versions are read from the hosts.
+
+    Raise `why`, the error of the API request, if the nodes are unknown, if there are other control plane nodes, or if
+    the API server is not down.
+    """
+    from orchestrator.cluster.facts import queries  # noqa: PLC0415  slow to import, and each command saves its nodes
+    from orchestrator.cluster.facts.host import parse_api, parse_host  # noqa: PLC0415
+
+    run = _run_that_knows(node, runs_on(app.session))
+    nodes, source = saved_nodes(app.session), SAVED
+    planes = {n.name for n in nodes if n.control_plane}
+    if run and node not in {n.name for n in nodes}:
+        nodes, source, planes = nodes_of_run(run), run.run, set(run.plan.control_planes)
+    if planes != {node}:
+        why.add_note(_why_not_alone(node, {n.name for n in nodes}, planes))
+        raise why
+    if busy := runs.active_run(app.session.server):
+        raise Locked(f"run {busy} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
+    if run:
+        use_ssh_like(app, run)
+    app.session.answered = True  # so that an API server that comes back gets its time to start
+    app.machines.add_nodes([n for n in nodes if n.addresses])
+    if parse_api(app.reader.ask(node, queries.API, "0"))[1]:
+        why.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
+        raise why
+    say(f"the API is down ({why}); using the nodes from {source}: {', '.join(n.name for n in nodes)}")
+    say("no node will be drained, cordoned or uncordoned")
+
+    def kubelet_version(one: Node) -> str:
+        host = parse_host(one.name, app.reader.ask(one.name, queries.LOOK))
+        return str(max((v for v in (host.running, host.kubelet) if v), default=""))
+
+    answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)
+    seen = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
+    unseen = tuple(a.item.name for a in answers if a.error)
+    plane = next(n for n in nodes if n.name == node)
+    return CachedCluster((plane, *seen), unseen, source, over=run is None or not _in_progress(app, run, node))
+
+
+def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
+    """Return the first run that recorded all nodes of its cluster, including this one."""
+    complete = (run for run in among if run_kind(run.plan.kind).knows_all_nodes)
+    return next((run for run in complete if node in run.meta.get(runs.HOSTS, {})), None)
+
+
+def _in_progress(app: Connection, run: Contents, node: str) -> bool:
+    """Whether a recent run started to change that control plane node, and has not finished."""
+    begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.previous for s in run.plan.steps())
+    return begun and not run.ended and app.clock.wall() - run.started < RECENT_S
+
+
+def _why_not_alone(node: str, nodes: Collection[str], planes: Collection[str]) -> str:
+    """Explain why `node` is not known to be the only control plane node."""
+    if node in planes:
+        others = ", ".join(sorted(set(planes) - {node}))
+        return f"there are other control plane nodes: {others}; find out why their API servers are down"
+    if node in nodes:
+        return f"{node} is not a control plane node; those are: {', '.join(sorted(planes))}"
+    other = _run_that_knows(node, runs.journals())
+    if other is None:
+        manual = suggest.orchestrator("help rollback")
+        return f"this machine has no saved address for {node}; to roll back manually, see: {manual}"
+    way = reaching(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")
+    return f"run {other.run} used {node} in the cluster at {other.meta.get('server')}; to use that cluster, {way}"

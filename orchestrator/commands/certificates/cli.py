@@ -1,0 +1,403 @@
+"""`certificates`, `certificates renew` and `certificates replace-ca`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Annotated, Any
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.accepting import accepted_names, shown_name
+from orchestrator.cli import perform
+from orchestrator.cli.context import application, split
+from orchestrator.cli.declare import command
+from orchestrator.cli.metrics_file import MetricsFile, check_output_file
+from orchestrator.cli.node_selection import NodeSelection, known_nodes
+from orchestrator.cli.options import NODES, PATIENCE_S, UNREACHED, Common, complete_nodes
+from orchestrator.cli.output import OutputFailed, discard, say, show, warn, write_stderr
+from orchestrator.cluster.connection import DryRun
+from orchestrator.cluster.inventory import save_nodes
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.certificates import command as commands
+from orchestrator.commands.certificates import hints, hosts, output, preflight
+from orchestrator.commands.certificates.clients import describe_left
+from orchestrator.commands.certificates.cluster_steps import RestartPodsParams
+from orchestrator.commands.certificates.facts import KEPT_DIRECTORY, CaKind, Phase
+from orchestrator.commands.certificates.own_kubeconfig import read_own
+from orchestrator.commands.certificates.renewal import prepare_renewal
+from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
+from orchestrator.commands.certificates.steps import (
+    BeginPhaseParams,
+    FinishReplacementParams,
+    RestartReadersParams,
+    WriteFilesParams,
+    read_host,
+)
+from orchestrator.engine import journal, runs
+from orchestrator.engine.runner import Preview
+from orchestrator.errors import BadUsage, OrchestratorError, Refused
+from orchestrator.kube.durations import long_duration
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.session import connect
+from orchestrator.operations import App, RunOutcome
+from orchestrator.output import previews
+from orchestrator.output.text import count
+from orchestrator.paths import replace_file
+from orchestrator.text import elapsed
+
+#: In a run's metadata: the workloads and pods that it does not restart, each with the reason.
+_NOT_RESTARTED = "not_restarted"
+#: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
+_REPLACED = "switched to the new authorities"
+_PODS = "Pods"
+
+Via = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--via", "--node", metavar="[USER@]HOST", rich_help_panel=NODES, show_default="the saved node list",
+        help="If the API is down, find the other hosts through this control plane node. Can be repeated.",
+    ),
+]  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CertificateFlags:
+    """The options of the commands that change certificates."""
+
+    via: Via = None
+    skip_nodes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--skip-node", "--skip", metavar="NODE", rich_help_panel=NODES, autocompletion=complete_nodes,
+            help="Do not contact this node, for example because it is down. Can be repeated.",
+        ),
+    ] = None  # fmt: skip
+    detour: Annotated[
+        bool,
+        typer.Option(
+            "--detour/--no-detour", help="While an API server restarts, redirect its clients to another with iptables."
+        ),
+    ] = True
+    update_kubeconfig: Annotated[
+        bool,
+        typer.Option(
+            "--update-kubeconfig/--no-update-kubeconfig", help="Write the new certificates to your own kubeconfig."
+        ),
+    ] = True
+
+
+@command(
+    "orchestrator certificates",
+    "orchestrator certificates --expires-within 30d",
+    "orchestrator certificates --via root@cp-1",
+    ssh=True,
+    exits={
+        UNREACHED: "A host or a file could not be read; the others are listed",
+        Refused.exit_code: "With --expires-within: a certificate expires within that time, or is not valid",
+    },
+)
+def certificates(
+    ctx: typer.Context,
+    expires_within: Annotated[
+        str | None,
+        typer.Option(
+            "--expires-within", "--check", metavar="DURATION",
+            help="Exit with code 20 if a certificate expires within this time, such as 30d.",
+        ),
+    ] = None,
+    metrics_file: MetricsFile = None,
+    via: Via = None,
+    *,
+    common: Common,
+) -> None:  # fmt: skip
+    """List the certificates on all nodes, and when they expire.
+
+    The list includes CAs, kubeconfigs, kubelet certificates and your own. It is read from the hosts, so it works even
+    when expired certificates have taken the API down.
+    """
+    if below := ctx.invoked_subcommand:
+        if any(getattr(ctx.get_parameter_source(name), "name", "") == "COMMANDLINE" for name in ctx.params):
+            raise BadUsage(
+                f"put the options after `{below}`", remedy=suggest.orchestrator("certificates", below, "--help")
+            )
+        return
+    within_s = 0.0 if expires_within is None else long_duration(expires_within, "--expires-within")
+    if metrics_file:
+        check_output_file(metrics_file)
+    app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)
+    found = hosts.survey(app, via or (), (), say)
+    choice, now = app.session.choice, app.clock.wall()
+    own = read_own([str(path) for path in choice.files], choice.context)
+    rows = output.listed(found, own, choice.context, now, within_s)
+    if metrics_file:
+        try:
+            replace_file(metrics_file, output.metrics(found, rows, choice.context, now).encode(), 0o644)
+        except OSError as err:
+            raise OutputFailed(f"{metrics_file}: {err.strerror}") from err
+    show(common.output, output.document(found, rows), output.table(rows, now, wide=common.wide))
+    _warn_about_gaps(found)
+    for line in output.describe_due(rows, expires_within, now):
+        say(line)
+    if expires_within is not None and any(row.due for row in rows):
+        raise typer.Exit(Refused.exit_code)
+    if output.unread(found):
+        raise typer.Exit(UNREACHED)
+
+
+def _warn_about_gaps(found: hosts.Survey) -> None:
+    if output.replacing(found):
+        warn(f"warning: both the old and the new CAs are trusted. To finish the replacement: {hints.replace_ca()}")
+    if not found.listed:
+        warn("warning: the API cannot list the nodes, so some may be missing")
+    for why in output.unread(found):
+        warn(f"warning: not listed: {why}")
+    for remedy in dict.fromkeys(err.remedy for err in found.unreached.values()):
+        say(f"hint: {remedy}")
+
+
+@command(
+    "orchestrator certificates renew --dry-run",
+    "orchestrator certificates renew",
+    "orchestrator certificates renew node-7",
+    "orchestrator certificates renew --via root@cp-1",
+    ssh=True,
+    changes=True,
+)
+def renew(
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--accept", metavar="NAME", help="Override a safety check: EtcdAlarm or Unverified. Can be repeated."
+        ),
+    ] = None,
+    *,
+    flags: CertificateFlags,
+    selection: NodeSelection,
+    common: Common,
+) -> None:
+    """Renew certificates, and restart the components that use them.
+
+    By default, all nodes are renewed. Control plane nodes restart one at a time, so with three of them there is no API
+    downtime. Kubelets get new certificates only if they have not rotated their own. If your kubeconfig is a copy of
+    admin.conf, it is updated too.
+
+    New certificates use the certSANs, validity period and key algorithm from kubeadm's configuration.
+
+    The command needs only SSH, so it works even if all certificates have expired and the API is down.
+    """
+    selection.check(required=False)
+    accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
+    options = commands.Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
+    app = application(common, patience_s=PATIENCE_S)
+    found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), say)
+    only = _selected_nodes(found, selection)
+    involved = [node for node, host in found.hosts.items() if not only or node in only or host.is_control_plane]
+    refuse_unfinished(app.reader, "certificates renew", involved)
+    prepared = prepare_renewal(app, found, only, options)
+    may_miss_nodes = not found.listed and not only
+    metadata = {"seen": sorted(found.nodes), "accept": accepted} if may_miss_nodes else {}
+    outcomes = [_run(app, prepared, accepted, metadata)]
+    if may_miss_nodes and outcomes[0].run:
+        outcomes += _renew_unseen(app, outcomes[0], list(found.nodes), accepted)
+    perform.finish(app, outcomes[0], common.output, "renewed", table=_describe_renewal(app, outcomes))
+
+
+def _selected_nodes(found: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
+    """Return the selected nodes, or () for all of them. Unlike `NodeSelection.resolve`, this needs no credentials."""
+    if not selection.selector:
+        return known_nodes(selection.nodes or (), list(found.nodes))
+    if not found.listed:
+        raise Refused(
+            "--selector needs the node labels, but the API is down", remedy="pass node names or --all instead"
+        )
+    selector = parse_selector("--selector", selection.selector)
+    # A host without any label is not a node, and must not match a selector such as `zone!=a`.
+    if selected := tuple(name for name, node in found.nodes.items() if node.labels and selector.holds(node.labels)):
+        return selected
+    problem = f"no node matches the selector {selection.selector}"
+    if not selection.allow_empty:
+        raise BadUsage(problem, remedy="check the selection, or pass --allow-empty")
+    say(f"{problem}: nothing to do")
+    raise typer.Exit
+
+
+def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
+    """Return the result of a renewal, which can take two runs."""
+    nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFilesParams)]
+    if outcomes[0].exit_code:
+        return "\n".join(f"node/{node} would be renewed{perform.suffix(app)}" for node in nodes)
+    if not outcomes[0].run:
+        return "No certificate needs to be renewed."
+    took = elapsed(sum(outcome.took_s for outcome in outcomes))
+    lines = [f"node/{node} renewed" for node in nodes]
+    lines.append(f"Renewed the certificates on {count(len(nodes), 'node')} in {took}.")
+    return "\n".join([*lines, result(app, outcomes[0])[1]])
+
+
+def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume a renewal, and then renew the nodes that the run could not know about."""
+    outcome = resume_run(run)
+    if app.origin and (seen := app.origin.meta.get("seen")):
+        _renew_unseen(app, outcome, seen, tuple(app.origin.meta.get("accept", ())))
+    return outcome
+
+
+def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
+    """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
+    source = next(outcome.plan.steps_of(RestartReadersParams)).params.source
+    found = hosts.Survey(listed=True)
+    found.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], ())
+    if only := list(found.hosts):
+        found.hosts[source] = read_host(app.reader, source)
+        app.settings = replace(app.settings, yes=True)
+        options = commands.Options(detour=False, kubeconfig=False, accept=accept)
+        return [_run(app, prepare_renewal(app, found, only, options), accept, {})]
+    for warning in commands.left_out(found):
+        warn(f"warning: {warning}")
+    return []
+
+
+@command(
+    "orchestrator certificates replace-ca --dry-run",
+    "orchestrator certificates replace-ca --keep-old",
+    "orchestrator certificates replace-ca",
+    "orchestrator certificates replace-ca --only etcd",
+    ssh=True,
+    changes=True,
+)
+def replace_ca(
+    only: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--only", metavar="CA",
+            help="Replace only these: cluster, etcd, front-proxy or service-accounts. Can be repeated.",
+        ),
+    ] = None,
+    keep_old: Annotated[
+        bool, typer.Option("--keep-old", help="Pause while both the old and the new CAs are trusted.")
+    ] = False,
+    restart_pods: Annotated[
+        bool,
+        typer.Option(
+            "--restart-pods/--no-restart-pods", rich_help_panel=_PODS,
+            help="Restart workloads that mount a service account token.",
+        ),
+    ] = True,
+    delete_emptydir_data: Annotated[
+        bool,
+        typer.Option(
+            "--delete-emptydir-data", rich_help_panel=_PODS,
+            help="Also restart workloads with emptyDir volumes. Their data is lost.",
+        ),
+    ] = False,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--accept", metavar="NAME", help="Override a safety check: EtcdAlarm or StalePods. Can be repeated."
+        ),
+    ] = None,
+    *,
+    flags: CertificateFlags,
+    common: Common,
+) -> None:  # fmt: skip
+    """Rotate the cluster's CAs and the service account signing key.
+
+    Both the old and the new CAs are trusted while every component and pod gets new credentials. Then the old CAs are
+    removed. With three control plane nodes, there is no API downtime. Workloads that would lose data or not come back
+    are listed instead of restarted.
+
+    All other kubeconfigs stop working at the end. To distribute new ones first, use --keep-old, and later run the
+    command again without it.
+    """
+    wanted = split(only)
+    if unknown := [name for name in wanted if name not in tuple(CaKind)]:
+        raise BadUsage(f'invalid --only "{unknown[0]}"', remedy=f"use one or more of: {', '.join(CaKind)}")
+    options = ReplacementOptions(
+        only=tuple(ca for ca in CaKind if ca in wanted),
+        keep_old=keep_old,
+        restart_pods=restart_pods,
+        delete_emptydir_data=delete_emptydir_data,
+        detour=flags.detour,
+        kubeconfig=flags.update_kubeconfig,
+        accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS)),
+    )
+    app = application(common, patience_s=PATIENCE_S)
+    found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), say)
+    refuse_unfinished(app.reader, "certificates replace-ca", found.hosts, found.nodes.values())
+    outcome = _run(app, prepare_replacement(app, found, options), options.accept, {})
+    # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
+    for _ in range(2):
+        if not outcome.run or not _awaits_other_nodes(outcome):
+            break
+        app.settings = replace(app.settings, yes=True)
+        found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), discard)
+        later = _run(app, prepare_replacement(app, found, options), options.accept, {})
+        outcome = replace(later, took_s=outcome.took_s + later.took_s)
+    text = f"The CAs would be replaced{perform.suffix(app)}." if outcome.exit_code else result(app, outcome)[1]
+    perform.finish(app, outcome, common.output, _REPLACED, table=text or "There is nothing to do.")
+
+
+def _awaits_other_nodes(outcome: RunOutcome) -> bool:
+    """Return whether a replacement has only repaired hosts, so that other nodes or the pods are left."""
+    return {step.params.phase for step in outcome.plan.steps_of(BeginPhaseParams)} == {Phase.DROP}
+
+
+def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
+    def show_plan(steps: tuple[Preview, ...]) -> None:
+        if steps and (app.settings.verbose or app.settings.dry_run is not DryRun.NONE):
+            write_stderr(previews.text(steps))
+        for warning in prepared.warnings:
+            warn(f"warning: {warning}")
+        if prepared.summary:
+            title = prepared.plan.title
+            lines = [*prepared.summary, *([f"Accepted: {', '.join(map(shown_name, accepted))}"] if accepted else [])]
+            say(f"{title[0].upper()}{title[1:]} in cluster {app.cluster_label}")
+            write_stderr("".join(f"  {line}\n" for line in lines))
+
+    return app.perform(
+        prepared.plan, on_preview=show_plan, metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted}
+    )
+
+
+def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
+    """Return the last lines of a run, with what is left to do: as JSON fields, as text, and the exit code."""
+    step = next(outcome.plan.steps_of(RestartReadersParams), None)
+    if not outcome.run or not step:
+        return {}, "", 0
+    with contextlib.suppress(OrchestratorError):  # the saved list is keyed by the kubeconfig's CA, which may be new
+        if nodes := hosts.list_nodes(app, step.params.source):
+            save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
+    took, old_files = elapsed(outcome.took_s), f"Old files: {KEPT_DIRECTORY}/certificates-* on each node"
+    if any(outcome.plan.steps_of(FinishReplacementParams)):
+        lines = [
+            *_describe_not_restarted(outcome, old_is_trusted=False),
+            f"Replaced the CAs in {took}. The old CAs are no longer trusted.",
+            old_files,
+            f"Earlier backups use the old CAs. To take a new one: {suggest.orchestrator('etcd backup')}",
+        ]
+    elif _awaits_other_nodes(outcome):
+        lines = [old_files, "The API is back. To continue with the other nodes and the pods:", str(hints.replace_ca())]
+    elif any(outcome.plan.steps_of(BeginPhaseParams)):
+        lines = [
+            *_describe_not_restarted(outcome, old_is_trusted=True),
+            f"Switched to the new CAs in {took}. The old CAs are still trusted.",
+            old_files,
+            "Distribute new kubeconfigs, then remove the old CAs with:",
+            str(hints.replace_ca()),
+        ]
+    else:
+        lines = [old_files, f"To see the new expiry dates: {suggest.orchestrator('certificates')}"]
+    return {}, "\n".join(lines), 0
+
+
+def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> list[str]:
+    """Return the lines about the pods that a replacement has left running, if there are any."""
+    run = journal.read(runs.directory(outcome.run))
+    left: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
+    for step in outcome.plan.steps_of(RestartPodsParams):  # the step has a newer list of pods than the plan
+        seen = run.previous.get(step.id, {}).get("left", left)
+        left = {name: left.get(name, "started after the run was planned") for name in seen}
+    return [f"warning: {describe_left(left, old_is_trusted=old_is_trusted)}", ""] if left else []

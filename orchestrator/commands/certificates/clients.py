@@ -1,0 +1,151 @@
+"""The effect of a CA replacement on the cluster's clients: which workloads restart, and who loses access."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import Query, Sections, sections
+from orchestrator.commands.certificates import hints, queries
+from orchestrator.commands.certificates.copies import find_copies
+from orchestrator.commands.certificates.facts import CaKind, HostCertificates, PemCertificate, Phase
+from orchestrator.commands.certificates.host_api import read_through
+from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.errors import Refused
+from orchestrator.kube.cluster import ApiReader
+from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
+from orchestrator.kube.model import Pod
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.forecast.lookup import application
+from orchestrator.maintenance.forecast.replacements import RiskKind
+from orchestrator.maintenance.forecast.survey import survey_replacements
+from orchestrator.text import names
+
+#: Source: kubeadm's and Kubernetes' own bindings.
+_BUILT_IN = ("system:", "kubeadm:", "kube-apiserver")
+_NO_ROLLOUT = "no rollout replaces this pod"
+_NOT_ASKED = "--no-restart-pods"
+
+
+@dataclass(frozen=True, slots=True)
+class PodRestarts:
+    """The workloads and pods that have service account credentials."""
+
+    rollouts: tuple[str, ...] = ()  # `NAMESPACE/KIND/NAME`, in rollout order
+    #: Those that are not restarted and have not loaded the new CAs, each with the reason.
+    left: Mapping[str, str] = field(default_factory=dict)
+    infrastructure: tuple[str, ...] = ()  # those in `left` that other pods depend on, such as the network plugin
+    with_empty_dir: tuple[str, ...] = ()  # those in `left` that `--delete-emptydir-data` would roll out
+    warnings: tuple[str, ...] = ()
+
+
+def plan_pod_restarts(
+    app: Connection,
+    source: HostCertificates,
+    cas: Collection[CaKind],
+    *,
+    restart: bool,
+    delete_emptydir_data: bool,
+) -> PodRestarts:
+    """Decide which workloads are rolled out: only those whose pods come back with their data."""
+    if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
+        return PodRestarts()
+    began, tokens = source.replacement.began, parse_tokens(_ask(app, source, queries.TOKENS))
+    pods = _ask(app, source, queries.PODS)
+    stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
+    unaware = find_stale_pods(pods, cutoff_of(began), tokens)
+    warnings = []
+    if tokens and CaKind.SERVICE_ACCOUNTS in cas:
+        warnings.append(f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}")
+    if not restart:
+        left = dict.fromkeys(unaware.controllers, _NOT_ASKED) | dict.fromkeys(unaware.others, _NO_ROLLOUT)
+        return PodRestarts(left=left, warnings=tuple(warnings))
+    api = read_through(app, source.node)
+    everything, workloads = api.pods(), set(stale.controllers)
+    replaced = [pod for pod in everything if _name_of(application(pod)) in workloads]
+    forecast = survey_replacements(api, replaced, app.clock.wall(), rollout=True)
+    if delete_emptydir_data:
+        forecast = forecast.accepting(RiskKind.EMPTY_DIR)
+    risks = {_name_of(workload): risk for workload, risk in forecast.by_application().items()}
+    at_risk = {name: risks[name] for name in unaware.controllers if name in risks}
+    left = {name: risk.why for name, risk in at_risk.items()} | dict.fromkeys(unaware.others, _NO_ROLLOUT)
+    needed = _find_infrastructure(api, everything) if left else set()
+    return PodRestarts(
+        rollouts=tuple(name for name in stale.controllers if name not in risks),
+        left=left,
+        infrastructure=tuple(name for name in left if name in needed),
+        with_empty_dir=tuple(name for name, risk in at_risk.items() if risk.kind is RiskKind.EMPTY_DIR),
+        warnings=(*warnings, *forecast.notes),
+    )
+
+
+def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
+    """Return the names of the pods that others depend on, and of their workloads. Jobs finish by themselves."""
+    webhooks = find_webhook_services(api)
+    lasting = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
+    return {name for pod in lasting for name in (pod.key, _name_of(application(pod)))}
+
+
+def _name_of(workload: ApplicationKey) -> str:
+    return f"{workload.namespace}/{workload.kind}/{workload.name}"
+
+
+def describe_left(left: Mapping[str, str], *, old_is_trusted: bool) -> str:
+    """List what is not restarted, what that means, and what the user can do."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in left.items():
+        by_reason.setdefault(reason, []).append(name)
+    lines = ["these workloads and pods are not restarted:"]
+    for reason, listed in by_reason.items():
+        lines += [f"  {reason}:", *(f"    {name}" for name in listed)]
+    when = "once the old CAs are removed" if old_is_trusted else "on their next connection"
+    return "\n".join(
+        [
+            *lines,
+            f"They keep running, but if they read ca.crt or their token only at startup, they lose API access {when}.",
+            "To restart one with its data, run this on its node: crictl stop CONTAINER",
+            f"Or fix the cause first, then: {hints.delete_pod()}",
+        ]
+    )
+
+
+def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaKind]) -> Iterator[str]:
+    """Yield a warning for each CA that Secrets or ConfigMaps contain, or contain a certificate from."""
+    with_certificate = [ca for ca in cas if ca is not CaKind.SERVICE_ACCOUNTS]
+    if not with_certificate:
+        return
+    answer = sections(app.reader.ask(source.node, queries.COPIES))
+    for part in answer.get("unread", ()):
+        yield f"{part.words[0]}s could not be searched for copies of the old CAs and their certificates"
+    staged = source.replacement
+    for ca in with_certificate:
+        new = staged.certificate(ca, "new") if staged.cas else None
+        if copies := find_copies(answer, old_ca(source, ca), new):
+            listed = "".join(f"\n  {name}" for name in copies)
+            yield (
+                f"these contain the old {ca} CA or a certificate from it, and will stop working:{listed}\n"
+                f"Update them from {source.pki} on {source.node} after switching to the new CAs."
+            )
+
+
+def describe_users(app: Connection, source: HostCertificates) -> str:
+    """Return the warning about other kubeconfigs, with the users and groups that have roles."""
+    subjects = set(_ask(app, source, queries.PEOPLE).text("people").splitlines()) - {""}
+    bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
+    who = f" (roles are bound to {names(bound, 10)})" if bound else ""
+    return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"
+
+
+def old_ca(source: HostCertificates, ca: CaKind) -> PemCertificate:
+    """Return the CA that is being replaced, or else the one in use."""
+    if ca in source.replacement.cas:
+        return source.replacement.certificate(ca, "old")
+    return source.ca(ca)
+
+
+def _ask(app: Connection, source: HostCertificates, query: Query) -> Sections:
+    answer = sections(app.reader.ask(source.node, query))
+    if broken := answer.text("broken"):
+        raise Refused(f"{source.node}: admin.conf cannot read the cluster: {broken}", remedy=hints.renew())
+    return answer

@@ -1,0 +1,261 @@
+"""The steps that wait for the cluster or change its objects, through the API server of a control plane node."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import Sections, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.certificates import hints, queries
+from orchestrator.commands.certificates.facts import CaKind, Phase
+from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
+from orchestrator.commands.certificates.steps import CertificateParams, read_replacement, run_script, superseded
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiError, GoalNotReached
+from orchestrator.kube.causes import why_short
+from orchestrator.maintenance.health.health_gate import LEADERS
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.output.text import count
+from orchestrator.text import elapsed, names, shorten
+
+#: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
+REREAD_S = 70.0
+#: The timeout for the rollout of one workload.
+ROLLOUT_S = 900.0
+#: How often to look up why a rollout is slow.
+CAUSE_S = 20.0
+#: A Secret annotation, also used in list_tokens.sh: the key that signed the Secret's token.
+SIGNING_KEY = "kube-orchestrator.io/signing-key"
+
+
+def parse_pairs(answer: Sections, name: str) -> dict[str, str]:
+    """Return the first word of each line of a section, and the rest of that line."""
+    return {key: value for key, _, value in (line.partition(" ") for line in answer.text(name).splitlines())}
+
+
+def _silent(facts: Facts, step: Step[Any]) -> Needed:
+    return Needed(f"the API server on {step.node} does not respond: {facts['broken']}", again=True)
+
+
+def _patch(writer: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
+    """Change the object `NAMESPACE/KIND/NAME`."""
+    run_script(writer, node, "patch.sh", *name.split("/", 1), json.dumps(patch))
+
+
+class AwaitHeartbeatsParams(CertificateParams, frozen=True, kw_only=True):
+    """The nodes that have to be Ready."""
+
+    ACTION = "certificates.gate"
+
+    nodes: tuple[str, ...] = ()
+    leaders: bool = False  # also wait for the controller manager and the scheduler
+
+
+class AwaitHeartbeats:
+    """Wait until kubelets and controllers have authenticated again. The Ready condition alone may be stale."""
+
+    params = AwaitHeartbeatsParams
+    only_waits = True
+
+    def __init__(self) -> None:
+        self._first: dict[str, dict[str, str]] = {}  # step -> the leases in the first response
+
+    def probe(self, reader: ClusterReader, step: Step[AwaitHeartbeatsParams]) -> Facts:
+        answer = sections(reader.ask(step.node, queries.HEARTBEATS))
+        if "broken" in answer:
+            return {"broken": answer.text("broken")}
+        kubelets, leaders, ready = (parse_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
+        nodes = [node for node in step.params.nodes if node in ready]
+        leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
+        leases |= {name: leaders[name] for name in LEADERS if step.params.leaders and name in leaders}
+        first = self._first.setdefault(step.id, leases)
+        return {
+            "silent": [name for name, renewed in leases.items() if renewed == first.get(name)],
+            "unready": [node for node in nodes if ready[node] != "True"],
+        }
+
+    def decide(self, facts: Facts, step: Step[AwaitHeartbeatsParams], previous: Previous) -> Decision:
+        """Done when each has renewed its lease, and the nodes are Ready."""
+        if not facts:
+            return Needed("until the nodes are Ready")
+        if "broken" in facts:
+            return _silent(facts, step)
+        if facts["silent"]:
+            return Needed(f"no heartbeat yet from {names(facts['silent'])}")
+        if facts["unready"]:
+            return Needed(f"not Ready: {names(facts['unready'])}")
+        return Done(f"{count(len(step.params.nodes), 'node')} Ready")
+
+    def apply(self, writer: ClusterWriter, step: Step[AwaitHeartbeatsParams], facts: Facts, run: StepContext) -> None:
+        """Change nothing."""
+
+
+class PublishCasParams(CertificateParams, frozen=True, kw_only=True):
+    """Publish the CAs in the files on the step's node."""
+
+    ACTION = "certificates.publish"
+
+
+class PublishCas:
+    """Write the CAs to the ConfigMaps that pods, joining nodes and extension API servers read."""
+
+    params = PublishCasParams
+
+    def probe(self, reader: ClusterReader, step: Step[PublishCasParams]) -> Facts:
+        answer = sections(reader.ask(step.node, queries.PUBLISHED))
+        return {"broken": answer.text("broken"), "old": sorted(set(answer.text("unpublished").split()))}
+
+    def decide(self, facts: Facts, step: Step[PublishCasParams], previous: Previous) -> Decision:
+        """Done when the ConfigMaps match the files."""
+        everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
+        if not previous:
+            return Needed(everything)
+        if facts["broken"]:
+            return _silent(facts, step)
+        by_controller = facts["old"] == ["kube-root-ca.crt"]
+        return Needed(", ".join(facts["old"]), again=not by_controller) if facts["old"] else Done(everything)
+
+    def apply(self, writer: ClusterWriter, step: Step[PublishCasParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        if not facts["broken"]:
+            run_script(writer, step.node, "publish.sh")
+
+
+class RenewTokensParams(CertificateParams, frozen=True, kw_only=True):
+    """All Secrets with a service account token."""
+
+    ACTION = "certificates.tokens"
+
+
+class RenewTokens:
+    """Make the controller manager sign the tokens in Secrets again.
+
+    Source: `pkg/controller/serviceaccount/tokens_controller.go`, `secretUpdateNeeded`: it fills in a missing token.
+    """
+
+    params = RenewTokensParams
+
+    def probe(self, reader: ClusterReader, step: Step[RenewTokensParams]) -> Facts:
+        answer = sections(reader.ask(step.node, queries.TOKENS))
+        key = read_replacement(reader, step.node).keys.get(f"{CaKind.SERVICE_ACCOUNTS}.key", "")[:16]
+        tokens = parse_tokens(answer)
+        return {
+            "broken": answer.text("broken"),
+            "key": key,
+            "old": [name for name, words in tokens.items() if key not in words],
+            "empty": [name for name, words in tokens.items() if "filled" not in words],
+        }
+
+    def decide(self, facts: Facts, step: Step[RenewTokensParams], previous: Previous) -> Decision:
+        """Done when each Secret has a token signed with the new key."""
+        if facts["broken"]:
+            return _silent(facts, step) if previous else Needed("the tokens in Secrets")
+        if previous and not facts["key"]:
+            return superseded()
+        if facts["old"] or facts["empty"]:
+            return Needed(names(facts["old"] or facts["empty"]), again=bool(facts["old"]))
+        return Done("no Secret has a token signed with the old key")
+
+    def apply(self, writer: ClusterWriter, step: Step[RenewTokensParams], facts: Facts, run: StepContext) -> None:
+        patch = {"metadata": {"annotations": {SIGNING_KEY: facts["key"]}}, "data": {"token": None}}
+        for name in facts["old"]:
+            run.guard()
+            _patch(writer, step.node, name.replace("/", "/secret/"), patch)
+
+
+class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
+    """Whether pods are replaced."""
+
+    ACTION = "certificates.pods"
+
+    restart: bool = False  # if not, pods only get time to reload their tokens
+    #: The workloads whose pods come back with their data, as `NAMESPACE/KIND/NAME`. None: all.
+    workloads: tuple[str, ...] | None = None
+
+    def restarts(self, workload: str) -> bool:
+        """Return whether the step rolls out this workload."""
+        return self.restart and (self.workloads is None or workload in self.workloads)
+
+
+class RestartPods:
+    """Replace the pods that started with an old CA or token, one workload at a time."""
+
+    params = RestartPodsParams
+
+    def probe(self, reader: ClusterReader, step: Step[RestartPodsParams]) -> Facts:
+        began = read_replacement(reader, step.node).began
+        since = began.get(Phase.PODS, "")
+        tokens, answer = (sections(reader.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
+        if broken := tokens.text("broken") or answer.text("broken"):
+            return {"broken": broken}
+        stale = find_stale_pods(answer, since, parse_tokens(tokens))
+        clock = answer["clock"][0].words[0]
+        age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
+        staying = stale.others or not all(map(step.params.restarts, stale.controllers))
+        unaware = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
+        return {
+            "since": since,
+            "controllers": [name for name in stale.controllers if step.params.restarts(name)],
+            "left": [*(name for name in unaware.controllers if not step.params.restarts(name)), *unaware.others],
+            "rereading": bool(staying) and age_s < REREAD_S,
+        }
+
+    def decide(self, facts: Facts, step: Step[RestartPodsParams], previous: Previous) -> Decision:
+        """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
+        if "broken" in facts:
+            return _silent(facts, step) if previous else Needed("those with a service account token")
+        if previous and not facts["since"]:
+            return superseded()
+        if facts["controllers"]:
+            return Needed(names(facts["controllers"]), again=True)
+        if facts["rereading"]:
+            return Needed("giving the remaining pods a minute to reload their tokens")
+        return Done("no rollout is left" if step.params.restart else "none (--no-restart-pods)")
+
+    def apply(self, writer: ClusterWriter, step: Step[RestartPodsParams], facts: Facts, run: StepContext) -> None:
+        """Replace the pods of the first controller."""
+        if not facts.get("controllers"):
+            return
+        controller = facts["controllers"][0]
+        run.waiting()
+        # Source: kubectl, `polymorphichelpers/objectrestarter.go`. Repeating the same time starts no second rollout.
+        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts["since"]}}}
+        _patch(writer, step.node, controller, {"spec": {"template": template}})
+
+        cause, asked_at = "", run.clock.now()
+
+        def check() -> str:
+            nonlocal cause, asked_at
+            if controller not in self.probe(writer, step).get("controllers", [controller]):
+                return ""
+            if run.clock.now() - asked_at >= CAUSE_S:
+                cause, asked_at = _why_stuck(writer, controller), run.clock.now()
+            return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
+
+        if why := poll_until_clear(run, check, ROLLOUT_S):
+            namespace, name = controller.split("/", 1)
+            watch = suggest.kubectl("rollout status", name, "-n", namespace)
+            raise GoalNotReached(
+                f"{why} after {elapsed(ROLLOUT_S)}",
+                remedy=f"fix the rollout, then resume; to watch it: {watch}\n"
+                f"or continue without restarting pods: {hints.replace_ca('--no-restart-pods')}",
+            )
+
+
+def _why_stuck(reader: ClusterReader, controller: str) -> str:
+    """Return what Kubernetes says about the missing pods of `NAMESPACE/KIND/NAME`; "" if nothing can be read."""
+    namespace, kind, name = controller.split("/")
+    try:
+        for workload in reader.workloads():
+            owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
+            is_part = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
+            creates_pods = workload.kind != "Deployment" and workload.wanted != 0
+            if is_part and creates_pods and (says := why_short(reader, workload)):
+                return shorten(says, 200)
+    except ApiError:  # this uses the user's own credentials, which may no longer work
+        pass
+    return ""

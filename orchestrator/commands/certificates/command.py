@@ -1,0 +1,226 @@
+"""What the plans of `certificates renew` and `certificates replace-ca` share."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts import queries as host_queries
+from orchestrator.commands.certificates import hints, preflight
+from orchestrator.commands.certificates import plan as planner
+from orchestrator.commands.certificates.configuration import CertificateSettings, missing_names, parse_settings
+from orchestrator.commands.certificates.facts import ADMIN_CONF, HostCertificates, PemCertificate
+from orchestrator.commands.certificates.host_api import read_through
+from orchestrator.commands.certificates.hosts import Survey
+from orchestrator.commands.certificates.issuing import BACKDATE_S
+from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig, read_own
+from orchestrator.commands.certificates.steps import UpdateKubeconfigParams, serves
+from orchestrator.engine import runs
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import ApiError, FactUnreadable, Refused
+from orchestrator.kube.rancher import K3S, RKE2
+from orchestrator.maintenance.etcd.quorum import leading_nodes
+from orchestrator.output.text import ago, count
+from orchestrator.text import names
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedRun:
+    """A plan, and what the user reads before confirming it."""
+
+    plan: Plan
+    summary: tuple[str, ...]
+    warnings: tuple[str, ...]
+    not_restarted: Mapping[str, str] = field(default_factory=dict)  # workloads and pods, each with the reason
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The flags of `renew` and `replace-ca`."""
+
+    detour: bool = True
+    kubeconfig: bool = True
+    accept: tuple[str, ...] = ()
+
+
+@dataclass(slots=True)
+class PlanNotes:
+    """What the user reads about a plan."""
+
+    summary: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+def choose_source(found: Survey) -> HostCertificates:
+    """Return the control plane node that is furthest along in a replacement, or else has the most CA keys."""
+    for distribution in (K3S, RKE2):
+        if any(host.rancher == distribution.program for host in found.hosts.values()):
+            raise Refused(
+                f"{distribution.name} manages its own certificates",
+                remedy=f"{distribution.renewal}\nnew CAs: {distribution.program} certificate rotate-ca",
+            )
+    if not found.control_planes:
+        refuse_unreached(found, [name for name in found.unreached if found.nodes[name].control_plane])
+        if not found.listed and not any("kube-apiserver" in f.users for h in found.hosts.values() for f in h.files):
+            raise Refused(
+                f"no API server on {names(list(found.hosts))}", remedy="pass a control plane node with --via HOST"
+            )
+        raise Refused(
+            "no host has a kubeadm control plane, so the issuer of the certificates is unknown",
+            remedy=f"use the tool that issued them; to list them: {suggest.orchestrator('certificates -o wide')}",
+        )
+    return max(found.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
+
+
+def refuse_unreached(found: Survey, needed: Sequence[str]) -> None:
+    """Raise the error of the first needed host that is unreachable."""
+    if needed:
+        err = found.unreached[needed[0]]
+        err.remedy += f"\nor continue without {names(needed)}"
+        err.with_flags = tuple(f"--skip-node {name}" for name in needed)
+        for other in needed[1:]:
+            err.add_note(str(found.unreached[other]))
+        raise err
+
+
+def left_out(found: Survey) -> Iterator[str]:
+    """Yield the hosts and files that a run does not change."""
+    for name, err in found.unreached.items():
+        yield f"skipping {name}: {err}\n  to renew it later: {hints.renew(name)}"
+    if found.skipped:
+        yield f"skipping {names(sorted(found.skipped))} (--skip-node)"
+    for host in found.hosts.values():
+        if host.damaged:
+            yield f"{host.node}: no valid certificate in {names(host.damaged)}"
+
+
+def plan_rollout(
+    app: Connection,
+    found: Survey,
+    source: HostCertificates,
+    kind: str,
+    options: Options,
+    notes: PlanNotes,
+    *,
+    restarts_servers: bool,
+) -> planner.Rollout:
+    """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
+    planes = {host.node: host for host in found.control_planes}
+    serving = run_all(planes, lambda node: not planes[node].has_invalid_server() and serves(app.reader, node))
+    at_once, now = not any(serving.values()), app.clock.wall()
+    locked_out = {n for n, host in found.hosts.items() if any(not f.is_valid(now) for f in host.leaves if f.users)}
+    # With invalid certificates, each call of etcdctl would only wait for its timeout.
+    valid = [node for node, host in planes.items() if not host.has_invalid_server()]
+    etcd = preflight.read_etcd(app.reader, sorted(valid, key=lambda node: not serving[node]))
+    # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
+    needed = [f for host in found.hosts.values() for f in host.files if f.users and not f.is_self_signed]
+    urgent = not all(file.is_valid(now) for file in needed)
+    notes.warnings += preflight.check_alarms(etcd, accepted=urgent or preflight.ETCD_ALARM in options.accept)
+    leaders = [node for node in planes if serving[node] and node in leading_nodes(etcd)]
+    leader = leaders[0] if leaders and len(planes) > 1 else ""
+    rollout = planner.Rollout(
+        runs.plan_name(kind, now),
+        source.node,
+        {node: planes[node].api_server for node in sorted(planes, key=lambda node: (serving[node], node == leader))},
+        tuple(sorted(node for node, host in found.hosts.items() if node not in planes and host.kubelet_name)),
+        min(planes),
+        leader=leader,
+        at_once=at_once,
+        detour=options.detour,
+        service=source.service_address,
+        unready=frozenset(n for n, node in found.nodes.items() if found.listed and not node.ready) - locked_out,
+    )
+    if restarts_servers:
+        notes.summary.append(_describe_downtime(rollout, stacked="etcd" in source.flags))
+    return rollout
+
+
+def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> str:
+    servers = len(rollout.servers)
+    if rollout.at_once:
+        return "API downtime: already down, so all control plane nodes restart at once"
+    if servers == 1 or (servers == 2 and stacked):
+        return f"API downtime: during each restart, with only {count(servers, 'control plane node')}"
+    if not rollout.detour:
+        return "API downtime: none, but requests to a restarting node fail (--no-detour)"
+    return "API downtime: none; clients of a restarting node are redirected (iptables)"
+
+
+def can_ask_api(app: Connection, host: HostCertificates) -> bool:
+    """Return whether a control plane node has a working API server, and an admin.conf that is still valid."""
+    admin = host.file(ADMIN_CONF)
+    if host.has_invalid_server() or (admin and not admin.is_valid(host.clock)):
+        return False
+    return serves(app.reader, host.node)
+
+
+def read_settings(app: Connection, found: Survey, notes: PlanNotes) -> CertificateSettings:
+    """Read kubeadm's ClusterConfiguration. If that fails, warn and return the defaults."""
+    why = "the API is not available"
+    if working := next((host for host in found.control_planes if can_ask_api(app, host)), None):
+        try:
+            return parse_settings(read_through(app, working.node).kubeadm_configuration())
+        except (ApiError, FactUnreadable) as err:
+            why = str(err)
+    notes.warnings.append(
+        f"the certSANs, validity period and key algorithm in kubeadm-config are not applied: {why}\n"
+        f"if you have set any, renew again once it can be read: {hints.renew()}"
+    )
+    return CertificateSettings()
+
+
+def with_settings(
+    rollout: planner.Rollout,
+    settings: CertificateSettings,
+    found: Survey,
+    issued: Mapping[str, Collection[str]],
+    notes: PlanNotes,
+) -> planner.Rollout:
+    """Apply kubeadm's settings. `issued` has the paths of the certificates that the run issues on each node."""
+    policy = settings.policy
+    if policy.validity_s:
+        notes.summary.append(f"New certificates are valid for {ago(policy.validity_s)} (certificateValidityPeriod)")
+    if policy.algorithm:
+        notes.summary.append(f"New keys use {policy.algorithm} (encryptionAlgorithm)")
+    if settings.invalid_names:
+        notes.warnings.append(f"ignoring invalid SANs in kubeadm-config: {names(settings.invalid_names)}")
+    added = {}
+    for node, paths in issued.items():
+        host = found.hosts[node]
+        added[node] = {path: new for path, new in missing_names(host, settings).items() if path in paths}
+        notes.summary += [
+            f"Add to {host.short_path(path)} on {node}: {', '.join(new)}" for path, new in added[node].items()
+        ]
+    return replace(rollout, policy=policy, added_names=added)
+
+
+def refuse_wrong_clocks(app: Connection, found: Survey) -> None:
+    """Refuse if clocks differ. Certificates get this machine's time, so a host that is behind would reject them."""
+
+    def is_off(node: str) -> bool:
+        before = app.clock.wall()
+        there = float(app.reader.ask(node, host_queries.CLOCK).split()[-1])
+        return not before - BACKDATE_S / 2 < there < app.clock.wall() + BACKDATE_S / 2
+
+    suspects = [node for node, host in found.hosts.items() if abs(host.clock - app.clock.wall()) > BACKDATE_S / 2]
+    if wrong := [node for node, off in run_all(suspects, is_off).items() if off]:
+        raise Refused(
+            f"the clock on {names(wrong)} differs from this machine's by more than {BACKDATE_S / 2:g}s",
+            remedy="correct the wrong clock (timedatectl); it may be the only reason why certificates seem invalid",
+        )
+
+
+def read_own_kubeconfig(app: Connection) -> OwnKubeconfig:
+    """Read the user's kubeconfig context."""
+    choice = app.session.choice
+    return read_own([str(path) for path in choice.files], choice.context)
+
+
+def kubeconfig_params(app: Connection, client: PemCertificate | None) -> UpdateKubeconfigParams:
+    """Return the step that updates the user's context, and replaces this client certificate if there is one."""
+    choice = app.session.choice
+    files = tuple(str(path.absolute()) for path in choice.files)
+    return UpdateKubeconfigParams(files=files, context=choice.context, fingerprint=client.fingerprint if client else "")

@@ -1,0 +1,68 @@
+"""Turn the changes of a host into the new contents of its files."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Callable, Iterable
+
+from orchestrator.commands.certificates.facts import SIGNER_FLAG, CertificateFile, Edit, FileChange, HostCertificates
+from orchestrator.errors import Refused
+
+#: Returns the new certificates and the new key for a file, signed by the CA that the change specifies.
+Issue = Callable[[CertificateFile, str], tuple[bytes, bytes]]
+
+
+def new_contents(  # noqa: C901  a case for each edit
+    host: HostCertificates,
+    changes: Iterable[FileChange],
+    *,
+    read: Callable[[str], bytes],  # a file of the host
+    read_key: Callable[[str], bytes],  # a file on the control plane node that has the CAs
+    issue: Issue,
+) -> dict[str, bytes | None]:
+    """Return path -> contents, in the order in which the files are replaced. None removes a file."""
+    files: dict[str, bytes | None] = {}
+    leaves = {file.path: file for file in host.leaves}
+
+    def edit(path: str, before: str, value: bytes) -> None:
+        """Replace the value that follows a pattern. The rest of the file stays as it is."""
+        pattern = rf"""({before}["']?)[^\s"',}}]+""".encode()
+        files[path], found = re.subn(pattern, lambda match: match[1] + value, files.get(path) or read(path))
+        if found != 1:
+            raise Refused(
+                f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume"
+            )
+
+    def embed(path: str, name: str, content: bytes) -> None:
+        edit(path, rf"""{name}-data["']?: *""", base64.b64encode(content))
+
+    for change in changes:
+        path = change.path
+        match change.edit:
+            case Edit.PUT:
+                files[path] = change.value.encode()
+            case Edit.COPY:
+                files[path] = read_key(change.value)
+            case Edit.EMBED:
+                embed(path, "certificate-authority", change.value.encode())
+            case Edit.POINT:
+                edit(path, f"--{SIGNER_FLAG}=", change.value.encode())
+            case Edit.REMOVE:
+                files |= dict.fromkeys(filter(None, (leaves[path].key, path)))
+            case Edit.ISSUE:
+                file = leaves[path]
+                certificates, key = issue(file, change.value)
+                if file.embedded:
+                    embed(path, "client-certificate", certificates)
+                    embed(path, "client-key", key)
+                elif file.key == path:
+                    files[path] = certificates + key
+                else:  # the certificate comes last: as long as it is the old one, a resumed run recreates both
+                    files |= {file.key: key, path: certificates}
+    return files
+
+
+def embedded_key(kubeconfig: bytes) -> bytes:
+    """Return the private key in a kubeconfig that kubeadm wrote."""
+    return b"".join(map(base64.b64decode, re.findall(rb"""client-key-data["']?: *["']?([\w+/=]+)""", kubeconfig)))

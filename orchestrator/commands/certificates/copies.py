@@ -1,0 +1,37 @@
+"""Find the Secrets and ConfigMaps that stop working when an old CA is no longer trusted. Pure."""
+
+from __future__ import annotations
+
+import textwrap
+from collections import defaultdict
+from collections.abc import Sequence
+
+from orchestrator.cluster.facts.sections import Sections
+from orchestrator.commands.certificates.facts import PemCertificate, parse_certificates
+
+#: A replacement updates these itself; see publish.sh.
+_PUBLISHED = ("kube-public/ConfigMap/cluster-info", "kube-system/ConfigMap/extension-apiserver-authentication")
+
+
+def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | None) -> list[str]:
+    """Return the objects in an answer to `COPIES` that depend on the old CA, as `NAMESPACE/KIND/NAME`.
+
+    They contain a certificate that it has issued, or the CA itself without the new one.
+    """
+    certificates = {number: _parse(text) for number, text in (part.words for part in answer.get("certificate", ()))}
+    contents: dict[str, list[PemCertificate]] = defaultdict(list)
+    for number, name in (part.words for part in answer.get("copy", ())):
+        contents[name] += certificates[number]
+    return sorted(name for name, held in contents.items() if name not in _PUBLISHED and _depends_on(held, old, new))
+
+
+def _depends_on(held: Sequence[PemCertificate], old: PemCertificate, new: PemCertificate | None) -> bool:
+    both = [old, new] if new else [old]
+    if any(certificate.is_issued_by(old) and not certificate.is_among(both) for certificate in held):
+        return True
+    return old.is_among(held) and not (new and new.is_among(held))
+
+
+def _parse(encoded: str) -> tuple[PemCertificate, ...]:
+    lines = ["-----BEGIN CERTIFICATE-----", *textwrap.wrap(encoded, 64), "-----END CERTIFICATE-----"]
+    return parse_certificates("\n".join(lines))

@@ -1,0 +1,2 @@
+. ./commands/certificates/published.sh
+section unpublished unpublished

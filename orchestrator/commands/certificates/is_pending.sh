@@ -1,0 +1,2 @@
+. ./cluster/facts/frame.sh; . ./commands/certificates/places.sh
+[ ! -e "$pending" ] || head pending

@@ -1,0 +1,12 @@
+# The running pods, and the controllers that can replace theirs. `pods.py` reads the lines.
+. ./commands/certificates/ask_cluster.sh
+owner='{{range .metadata.ownerReferences}}{{if .controller}}{{.kind}}/{{.name}}{{end}}{{end}}'
+section pods rows "{{.metadata.namespace}}|{{.metadata.name}}|$owner|{{.metadata.creationTimestamp}}|"'
+  {{- range .status.containerStatuses}}{{with .state.running}}{{.startedAt}} {{end}}{{end}}|
+  {{- range .spec.volumes}}{{with .secret}}secret:{{.secretName}} {{end}}{{with .projected}}{{range .sources}}
+  {{- if .serviceAccountToken}}token {{end}}{{end}}{{end}}{{end}}' pods -A --field-selector status.phase=Running
+section replicasets rows "{{.metadata.namespace}}|{{.metadata.name}}|$owner" replicasets -A
+section controllers rows '{{.metadata.namespace}}|{{.kind}}/{{.metadata.name}}|{{if .spec.paused}}held{{end}}
+  {{- with .spec.updateStrategy}}{{if eq .type "OnDelete"}}held{{end}}{{with .rollingUpdate}}{{if .partition}}held{{end}}
+  {{- end}}{{end}}' deployments,statefulsets,daemonsets -A
+head clock "$(date -u +%FT%TZ)"

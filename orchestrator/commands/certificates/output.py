@@ -1,0 +1,156 @@
+"""The list of certificates as a table, as a document, and as metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from orchestrator.commands.certificates import hints
+from orchestrator.commands.certificates.facts import SIGNER, CertificateFile, PemCertificate, is_due
+from orchestrator.commands.certificates.hosts import Survey
+from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig
+from orchestrator.commands.certificates.schema import CertificateList
+from orchestrator.output import bodies
+from orchestrator.output.prometheus import gauge
+from orchestrator.output.text import ago, columns, count, day
+
+PREFIX = "orchestrator_certificates_"
+
+
+@dataclass(frozen=True, slots=True)
+class ListedCertificate:
+    """A row of the list."""
+
+    node: str | None  # None for this machine
+    name: str  # the file's path without its usual directory
+    file: CertificateFile
+    certificate: PemCertificate
+    due: bool
+
+
+def listed(found: Survey, own: OwnKubeconfig, context: str, now: float, within_s: float) -> list[ListedCertificate]:
+    """Return the certificates on all hosts, and the user's own. Each CA is listed once per host."""
+
+    def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
+        expires = certificate.expires <= now + within_s and (not file.rotates or is_due(file, now))
+        name = found.hosts[node].short_path(file.path) if node else file.path
+        return ListedCertificate(node, name, file, certificate, due=expires or now < certificate.valid_from)
+
+    rows = []
+    for node, host in sorted(found.hosts.items(), key=lambda item: (not item[1].is_control_plane, item[0])):
+        of_host = [row(node, file, file.first) for file in host.leaves]
+        cas: dict[str, ListedCertificate] = {}
+        for file in (file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER)):
+            for certificate in file.chain:
+                cas.setdefault(certificate.fingerprint, row(node, file, certificate))
+        rows += sorted([*of_host, *cas.values()], key=lambda r: (day(r.certificate.expires), r.file.path))
+    if own.client:
+        rows.append(row(None, CertificateFile(f"context {context}", (own.client,), users=("you",)), own.client))
+    return rows
+
+
+def unread(found: Survey) -> list[str]:
+    """Return why hosts or files are missing from the list."""
+    damaged = (f"{node}: {path} contains no certificate" for node, host in found.hosts.items() for path in host.damaged)
+    return [*map(str, found.unreached.values()), *damaged]
+
+
+def replacing(found: Survey) -> list[str]:
+    """Return the CAs whose replacement is in progress."""
+    return list(dict.fromkeys(str(a) for host in found.control_planes for a in host.replacement.cas))
+
+
+def table(rows: Sequence[ListedCertificate], now: float, *, wide: bool = False) -> str:
+    """Return the table, followed by a summary: the table is often longer than the screen."""
+    if not rows:
+        return "No certificates were found."
+    cells = (
+        (
+            row.node or "this machine",
+            row.name.removesuffix("-current.pem"),
+            day(row.certificate.expires),
+            _time_left(row.certificate, now),
+            _users(row),
+        )
+        for row in rows
+    )
+    header = ("NODE", "CERTIFICATE", "EXPIRES", "LEFT", "USED BY")
+    return "\n".join([*columns(header, cells, optional=("USED BY",), wide=wide), "", _summary(rows, now)])
+
+
+def _summary(rows: Sequence[ListedCertificate], now: float) -> str:
+    first = min(rows, key=lambda row: row.certificate.expires)
+    total, expiry = count(len(rows), "certificate"), day(first.certificate.expires)
+    lines = []
+    if expired := sum(row.certificate.expires <= now for row in rows):
+        lines.append(f"Expired: {expired} of {total}, the first on {expiry}")
+    if future := [row.certificate.valid_from for row in rows if now < row.certificate.valid_from]:
+        lines.append(f"Not valid yet: {len(future)} of {total}, the last until {bodies.utc(max(future))}")
+    return (
+        "\n".join(lines) or f"Next to expire: {_name(first)}, on {expiry} (in {ago(first.certificate.expires - now)})"
+    )
+
+
+def _time_left(certificate: PemCertificate, now: float) -> str:
+    if now < certificate.valid_from:
+        return "NOT YET VALID"
+    return ago(certificate.expires - now) if now < certificate.expires else "EXPIRED"
+
+
+def _name(row: ListedCertificate) -> str:
+    return f"{row.name} on {row.node or 'this machine'}"
+
+
+def _users(row: ListedCertificate) -> str:
+    users = ", ".join(user.removeprefix("kube-") for user in row.file.users)
+    if row.certificate.is_ca:
+        return f"CA of {users}" if users else "CA"
+    return f"{users} (rotates)" if row.file.rotates else users or row.certificate.name
+
+
+def describe_due(rows: Sequence[ListedCertificate], within: str | None, now: float) -> Iterator[str]:
+    """Yield the lines about certificates that have to be renewed. `within` is the value of `--expires-within`."""
+    due = sorted((row for row in rows if row.due), key=lambda row: row.certificate.expires)
+    if not due:
+        return
+    if within is not None:
+        yield f"due for renewal within {within}: {count(len(due), 'certificate')}, starting with {_name(due[0])}"
+    if any(now < row.certificate.valid_from for row in due):
+        yield "hint: check this machine's clock; if it is right, the certificates were issued with a fast clock"
+    yield f"hint: {hints.replace_ca() if any(row.certificate.is_ca for row in due) else hints.renew()}"
+
+
+def document(found: Survey, rows: Sequence[ListedCertificate]) -> CertificateList:
+    """Return the list for `-o json`."""
+    certificates = [
+        {
+            "node": row.node,
+            "path": row.file.path,
+            "subject": row.certificate.name,
+            "issuer": row.certificate.issuer,
+            "authority": row.certificate.is_ca,
+            "usedBy": list(row.file.users),
+            "begins": bodies.utc(row.certificate.valid_from),
+            "ends": bodies.utc(row.certificate.expires),
+            "rotates": row.file.rotates,
+            "due": row.due,
+        }
+        for row in rows
+    ]
+    return bodies.build(CertificateList, certificates=certificates, unread=unread(found), replacing=replacing(found))
+
+
+def metrics(found: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
+    """Return the text of the metrics file. If a file has two with the same name, the first to expire counts."""
+    cluster = {"context": context or "in-cluster"}
+    expires = {
+        (row.node or "", row.file.path, row.certificate.name, str(row.file.rotates).lower()): row.certificate.expires
+        for row in sorted(rows, key=lambda row: -row.certificate.expires)
+    }
+    labels = ("node", "path", "subject", "rotates")
+    samples = [(cluster | dict(zip(labels, values, strict=True)), end) for values, end in sorted(expires.items())]
+    return (
+        gauge(f"{PREFIX}timestamp_seconds", "When the certificates were read.", [(cluster, now)])
+        + gauge(f"{PREFIX}unread", "How many hosts and files could not be read.", [(cluster, len(unread(found)))])
+        + gauge(f"{PREFIX}expiration_timestamp_seconds", "When the certificate expires.", samples)
+    )

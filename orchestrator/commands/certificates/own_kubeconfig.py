@@ -1,0 +1,113 @@
+"""The user's own kubeconfig. Only the certificates and the key of one context change; comments and order stay."""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from orchestrator.commands.certificates.facts import PemCertificate, parse_certificates
+from orchestrator.errors import Refused
+from orchestrator.kube import kubeconfig
+from orchestrator.paths import replace_file
+
+#: Source: kubeadm's constants: the users of admin.conf and super-admin.conf.
+ADMIN, SUPER_ADMIN = "kubernetes-admin", "kubernetes-super-admin"
+
+
+@dataclass(frozen=True, slots=True)
+class Credential:
+    """The CAs, the certificate or the key of a context."""
+
+    content: bytes = field(repr=False)  # b"" if the context has none
+    path: Path | None  # the file that contains it; None if that is unknown, or not a regular file
+    embedded: bool
+
+    @property
+    def certificates(self) -> tuple[PemCertificate, ...]:
+        """The certificates in it."""
+        return parse_certificates(self.content.decode(errors="replace"))
+
+    @property
+    def is_writable(self) -> bool:
+        """Whether the file can be replaced."""
+        return bool(self.path and os.access(self.path, os.W_OK) and os.access(self.path.parent, os.W_OK))
+
+
+@dataclass(frozen=True, slots=True)
+class OwnKubeconfig:
+    """What a context trusts, and how it logs in."""
+
+    ca: Credential
+    certificate: Credential
+    key: Credential
+
+    @property
+    def client(self) -> PemCertificate | None:
+        """The certificate with which the user logs in."""
+        return next(iter(self.certificate.certificates), None)
+
+    @property
+    def can_take_key(self) -> bool:
+        """Whether the certificate and key can be replaced without breaking another user with the same key."""
+        if not (self.certificate.is_writable and self.key.is_writable):
+            return False
+        return _occurrences(self.key) <= _occurrences(self.certificate)
+
+
+def read_own(files: Sequence[str], context: str) -> OwnKubeconfig:
+    """Read a context as it is now."""
+    paths = tuple(map(Path, files))
+    choice = kubeconfig.again(kubeconfig.Choice(paths, context, "", ""))
+
+    def credential(entry: object, name: str) -> Credential:
+        if content := getattr(entry, f"{name}_data", b""):
+            holders = (path for path in paths if path.is_file() and base64.b64encode(content) in path.read_bytes())
+            return Credential(content, next((path.resolve() for path in holders), None), embedded=True)
+        named = Path(getattr(entry, name, ""))
+        if named.is_file() and os.access(named, os.R_OK):
+            return Credential(named.read_bytes(), named.resolve(), embedded=False)
+        return Credential(b"", None, embedded=False)
+
+    return OwnKubeconfig(
+        credential(choice.server, "certificate_authority"),
+        credential(choice.login, "client_certificate"),
+        credential(choice.login, "client_key"),
+    )
+
+
+def copy_of(path: Path, plan: str) -> Path:
+    """Return the path of the backup that a plan makes of a file."""
+    return path.with_name(f"{path.name}.before-{plan}")
+
+
+def replace_credentials(new: Mapping[Credential, bytes], plan: str) -> None:
+    """Write the new contents. Each file is backed up and replaced once, and only its owner can read it."""
+    files: dict[Path, bytes] = {}
+    try:
+        for old, content in new.items():
+            if old.path is None:
+                raise Refused("your kubeconfig can no longer be edited", remedy="revert your change to it, then resume")
+            if old.embedded:
+                text = files.get(old.path) or old.path.read_bytes()
+                files[old.path] = text.replace(base64.b64encode(old.content), base64.b64encode(content))
+            else:  # certificate and key may share a file
+                files[old.path] = files.get(old.path, b"") + content
+        for path, content in files.items():
+            owner = path.stat()
+            if not copy_of(path, plan).exists():
+                replace_file(copy_of(path, plan), path.read_bytes())
+            replace_file(path, content)
+            if os.geteuid() == 0:  # under sudo, keep the files' owner
+                for written in (path, copy_of(path, plan)):
+                    os.chown(written, owner.st_uid, owner.st_gid)
+    except OSError as err:
+        raise Refused(f"cannot write {err.filename}: {err.strerror}", remedy="fix that, then resume") from err
+
+
+def _occurrences(credential: Credential) -> int:
+    if credential.path and credential.embedded:
+        return credential.path.read_bytes().count(base64.b64encode(credential.content))
+    return 1

@@ -1,0 +1,165 @@
+"""The plans for a renewal and for a CA replacement. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from orchestrator.commands.certificates.cluster_steps import (
+    AwaitHeartbeatsParams,
+    PublishCasParams,
+    RenewTokensParams,
+    RestartPodsParams,
+)
+from orchestrator.commands.certificates.configuration import IssuingPolicy
+from orchestrator.commands.certificates.facts import CaKind, Phase
+from orchestrator.commands.certificates.steps import (
+    BeginPhaseParams,
+    FinishReplacementParams,
+    Renewal,
+    RestartReadersParams,
+    UpdateKubeconfigParams,
+    WriteFilesParams,
+)
+from orchestrator.engine.plan import Plan, PlanBuilder, Step
+from orchestrator.maintenance.rolling.hooks import TidyParams
+
+RENEW, REPLACE = "certificates-renew", "certificates-replace-ca"
+FILES_S, RESTART_S, GATE_S = 120.0, 420.0, 300.0
+#: The workers restart their kubelets in this many waves at most.
+WORKER_WAVES = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """The hosts of a run, and the order of their restarts."""
+
+    name: str  # of the plan
+    source: str  # the control plane node that has the CAs
+    servers: Mapping[str, str]  # control plane node -> `ADDRESS:PORT` of its API server, in restart order
+    workers: tuple[str, ...]
+    lock: str  # the control plane node whose disk holds the run lock
+    leader: str = ""  # the node with the etcd leader, which is the last of `servers`
+    at_once: bool = False  # no API server is up, so a rolling restart gains nothing
+    detour: bool = True
+    service: str = ""  # the address of the `kubernetes` Service
+    unready: frozenset[str] = frozenset()  # nodes that are not Ready for a reason other than their certificates
+    kubeconfig: UpdateKubeconfigParams | None = None  # None if the user's kubeconfig is not changed
+    policy: IssuingPolicy = field(default_factory=IssuingPolicy)
+    #: Node -> path of a certificate -> the names that it gains.
+    added_names: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
+
+
+def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, verify: bool = True) -> Plan:
+    """Renew certificates on the nodes that have some to renew. With `verify`, wait until they are Ready."""
+    build = _builder(rollout)
+    nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
+    planes = [node for node in nodes if node in rollout.servers]
+    files = {node: WriteFilesParams(renewals=renewals[node]) for node in nodes}
+    _change_hosts(build, rollout, files, spared=[rollout.leader])
+    if planes and rollout.kubeconfig:
+        build.add(planes[0], rollout.kubeconfig, FILES_S)
+    if nodes and verify:
+        _wait_for_nodes(build, rollout, nodes)
+    _tidy(build)
+    return build.plan(RENEW, "renew certificates")
+
+
+def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tuple[Phase, ...]:
+    """Return the phases of a run. The latest one that has begun is repeated."""
+    if at_once or Phase.DROP in began:  # without an API, there are no clients to protect, and pods must come last
+        return Phase.DROP, Phase.PODS
+    phases = list(Phase)
+    first = max((phases.index(Phase(name)) for name in began), default=0)
+    return tuple(phases[first : phases.index(Phase.PODS) if keep_old else None])
+
+
+def replace_cas(
+    rollout: Rollout,
+    cas: Sequence[CaKind],
+    phases: Sequence[Phase],
+    pods: RestartPodsParams,
+    *,
+    create: bool,
+) -> Plan:
+    """Take the cluster through these phases. With `create`, the first one creates the new CAs."""
+    build, source, planes = _builder(rollout), rollout.source, list(rollout.servers)
+    others = [node for node in rollout.servers if node != source]
+    # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
+    for_pods = not {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas)
+    for phase in phases:
+        created = tuple(cas) if create and phase is phases[0] else ()
+        build.add(source, BeginPhaseParams(phase=phase, create=created), FILES_S)
+        if others:
+            build.wave(*([build.step(node, BeginPhaseParams(phase=phase), FILES_S)] for node in others))
+        if phase is Phase.PODS:
+            if CaKind.SERVICE_ACCOUNTS in cas:
+                build.add(source, RenewTokensParams(), GATE_S)
+            if for_pods:
+                build.add(source, pods, None)
+            continue
+        # The etcd leader comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
+        # the member that restarted first.
+        turn = int(phase is Phase.DROP and Phase.TRUST in phases)
+        nodes = [*planes[turn:], *planes[:turn], *(rollout.workers if for_pods else ())]
+        spared = planes if phase is Phase.SWITCH or CaKind.ETCD not in cas else ()
+        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFilesParams(phase=phase)), spared=spared)
+        if (own := rollout.kubeconfig) and CaKind.CLUSTER in cas:
+            login = "" if phase is Phase.TRUST else own.fingerprint
+            build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
+        _wait_for_nodes(build, rollout, nodes)
+        build.add(source, PublishCasParams(), GATE_S)
+    if Phase.DROP in phases and Phase.PODS in phases:
+        for node in (*others, source):
+            build.add(node, FinishReplacementParams(), FILES_S)
+    _tidy(build)
+    return build.plan(REPLACE, "replace CAs")
+
+
+def _builder(rollout: Rollout) -> PlanBuilder:
+    return PlanBuilder(
+        plan=rollout.name, source=rollout.source, lock=rollout.lock, without_api=True, policy=rollout.policy,
+        control_planes=tuple(sorted(rollout.servers)),
+    )  # fmt: skip
+
+
+def _change_hosts(
+    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFilesParams], *, spared: Collection[str]
+) -> None:
+    """Write the files and restart their readers: control plane nodes one at a time, then the workers in waves.
+
+    In a rolling restart, etcd keeps running on the `spared` nodes.
+    """
+
+    def restart(node: str) -> RestartReadersParams:
+        if node not in rollout.servers or rollout.at_once:
+            return RestartReadersParams()
+        peers = tuple(peer for peer in rollout.servers.items() if peer[0] != node)
+        spare_etcd = bool(peers) and node in spared
+        return RestartReadersParams(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
+
+    def lane(node: str) -> list[Step[Any]]:
+        write = replace(files[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
+        return [build.step(node, write, FILES_S), build.step(node, restart(node), RESTART_S)]
+
+    planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
+    for group, most in ((planes, len(planes)), (workers, WORKER_WAVES)):
+        waves = min(len(group), 1 if rollout.at_once else most)
+        for first in range(waves):
+            build.wave(*map(lane, group[first::waves]))
+
+
+def _tidy(build: PlanBuilder) -> None:
+    """Clean up the temporary files of the restarts."""
+    steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
+    if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReadersParams.ACTION):
+        build.wave(*([build.step(node, TidyParams(), FILES_S)] for node in nodes))
+
+
+def _wait_for_nodes(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
+    ready = tuple(node for node in nodes if node not in rollout.unready)
+    leaders = any(node in rollout.servers for node in nodes)
+    build.add(rollout.source, AwaitHeartbeatsParams(nodes=ready, leaders=leaders), GATE_S)

@@ -1,0 +1,62 @@
+"""Find the pods that may still have an old CA or an old token in memory. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import Sections
+from orchestrator.commands.certificates.facts import Phase
+
+
+@dataclass(frozen=True, slots=True)
+class StalePods:
+    """Pods with service account credentials whose containers started before a given time."""
+
+    controllers: tuple[str, ...]  # `NAMESPACE/KIND/NAME` of the workloads that a rollout restarts, in order
+    others: tuple[str, ...]  # `NAMESPACE/NAME` of the pods that no rollout replaces
+
+
+def cutoff_of(began: Mapping[str, str]) -> str:
+    """Return the time from which new containers trust the new CAs, or "". `began` has the start of each phase."""
+    return began.get(Phase.SWITCH) or began.get(Phase.DROP, "")  # a replacement without the API has no switch
+
+
+def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]) -> StalePods:
+    """Return the stale pods in an answer to `PODS`. `since` is in RFC 3339, and "" for all pods."""
+    # Source: client-go `rest.InClusterConfig` reads ca.crt once; kubelets renew the files of running pods.
+
+    def rows(name: str) -> list[list[str]]:
+        return [line.split("|") for line in answer.text(name).splitlines()]
+
+    deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
+    rolling = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
+    clock = answer["clock"][0].words[0]
+    controllers, others = set(), []
+    for namespace, name, owner, created, started, volumes in rows("pods"):
+        mounted = (v == "token" or f"{namespace}/{v.removeprefix('secret:')}" in token_secrets for v in volumes.split())
+        if any(mounted) and any(not since or _last_start(created, start, clock) < since for start in started.split()):
+            controller = f"{namespace}/{deployments.get(f'{namespace}/{owner}', owner)}"
+            if controller in rolling:
+                controllers.add(controller)
+            else:
+                others.append(f"{namespace}/{name}")
+
+    def order(controller: str) -> tuple[bool, bool, str]:
+        """The network and DNS come first: other pods need them to become ready."""
+        return "/DaemonSet/" not in controller, not controller.startswith("kube-system/"), controller
+
+    return StalePods(tuple(sorted(controllers, key=order)), tuple(others))
+
+
+def _last_start(created: str, started: str, clock: str) -> str:
+    """Return when a container last started; "" if that is not known.
+
+    The node's clock may be behind, so the pod's creation time counts too. Future times come from a fast clock.
+    """
+    return max((time for time in (created, started) if time <= clock), default="")
+
+
+def parse_tokens(answer: Sections) -> dict[str, tuple[str, ...]]:
+    """Parse the response to `TOKENS`: `NAMESPACE/NAME` -> `filled` if the Secret has a token, and its signing key."""
+    return {name: tuple(words) for name, *words in map(str.split, answer.text("tokens").splitlines())}

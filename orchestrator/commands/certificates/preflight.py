@@ -1,0 +1,133 @@
+"""Check before a run changes anything that it has the binaries it calls, and that its health checks can pass."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import datetime
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.certificates import hints, queries
+from orchestrator.commands.certificates.cluster_steps import parse_pairs
+from orchestrator.commands.certificates.facts import ADMIN_CONF, HostCertificates
+from orchestrator.commands.certificates.steps import RestartReadersParams, serves
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan, Step
+from orchestrator.errors import FactUnreadable, HostError, Refused
+from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts
+from orchestrator.maintenance.etcd.quorum import read_members, why_not_restart
+from orchestrator.maintenance.health.health_gate import LEADERS
+from orchestrator.output.text import ago
+from orchestrator.text import names
+
+#: The values of `--accept`.
+ETCD_ALARM, UNVERIFIED, STALE_PODS = "etcd-alarm", "unverified", "stale-pods"
+#: A leader renews its lease every few seconds. This also allows for an election, and for clocks that differ.
+SILENT_S = 300.0
+#: What install_files.sh and restart.sh call. iptables is optional: without it there is no detour.
+_BINARIES = ("awk", "base64", "chown", "flock", "readlink", "sync", "systemctl", "tail", "timeout")
+
+
+def read_etcd(reader: ClusterReader, control_planes: Sequence[str]) -> EtcdFacts:
+    """Return the members of etcd; none if they cannot be read."""
+    try:
+        return read_members(reader, control_planes)
+    except (FactUnreadable, HostError):
+        return EtcdFacts()
+
+
+def check_alarms(etcd: EtcdFacts, *, accepted: bool) -> list[str]:
+    """Refuse while etcd is out of space. If that is `accepted`, return a warning instead."""
+    # Source: etcd, "Maintenance", "Space quota": the cluster then only accepts reads and deletes. Leases are writes.
+    if not any(alarm.startswith(NOSPACE) for alarm in etcd.alarms):
+        return []
+    problem = f"etcd has the {NOSPACE} alarm, so it rejects the heartbeats that the run waits for"
+    remedy = f"to clear the alarm: {suggest.orchestrator('etcd disarm')}"
+    if accepted:
+        return [f"{problem}\n{remedy}"]
+    raise Refused(problem, remedy=remedy, with_flags=[accept_flag(ETCD_ALARM)])
+
+
+def check_heartbeats(reader: ClusterReader, source: HostCertificates, *, repairs: bool, optional: bool) -> None:
+    """Refuse if the run could not verify that the nodes come back.
+
+    If the run `repairs` the API server or the admin.conf of the source, only its kubectl can be checked now.
+    """
+    flags = [accept_flag(UNVERIFIED)] if optional else []
+    if not reader.layout(source.node).kubectl:
+        raise Refused(
+            f"{source.node} has no kubectl, which is needed to verify that the nodes come back",
+            remedy=f"install kubectl on {source.node}: https://kubernetes.io/docs/tasks/tools/",
+            with_flags=flags,
+        )
+    if not repairs and (broken := sections(reader.ask(source.node, queries.HEARTBEATS)).text("broken")):
+        admin = source.file(ADMIN_CONF)
+        expired = admin is not None and not admin.first.is_valid(source.clock)
+        remedy = f"make this work on {source.node}: kubectl --kubeconfig {ADMIN_CONF} get nodes,leases -A"
+        raise Refused(
+            f"{source.node}: cannot verify with admin.conf that the nodes come back: {broken}",
+            remedy=hints.renew(source.node) if expired else remedy,
+            with_flags=flags,
+        )
+
+
+def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
+    """Refuse if the controller manager or the scheduler is down. Not for a renewal, whose restart may repair them."""
+    leases = parse_pairs(sections(reader.ask(source.node, queries.HEARTBEATS)), "leaders")
+    for component in LEADERS:
+        renewed = leases.get(component, "")
+        if renewed[:1].isdigit() and (age_s := source.clock - datetime.fromisoformat(renewed).timestamp()) > SILENT_S:
+            describe = suggest.kubectl("describe pods -n kube-system -l", f"component={component}")
+            raise Refused(
+                f"{component} has not renewed its lease for {ago(age_s)}, and each phase needs it to be running",
+                remedy=f"to find out why: {describe}\nif its certificate has expired: {hints.renew()}",
+            )
+
+
+def check_restarts(reader: ClusterReader, plan: Plan) -> None:
+    """Refuse if a host lacks what its restart needs, or if the first API server must not restart."""
+    restarts = list(plan.steps_of(RestartReadersParams))
+    if not restarts:
+        return
+    control_planes = restarts[0].params.control_planes
+    nodes = dict.fromkeys(step.node for step in restarts)
+    problems = run_all(nodes, lambda node: _find_missing(reader, node, control_planes))
+    if faulty := [node for node in nodes if problems[node]]:
+        raise Refused(
+            "\n".join(f"{node}: {', '.join(problems[node])}" for node in faulty),
+            remedy=f"fix that on {names(faulty)}, and repeat the command",
+        )
+    _check_first_restart(reader, restarts[0])
+
+
+def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[str]) -> list[str]:
+    binaries = list(_BINARIES)
+    if node in control_planes and not reader.layout(node).kubectl:
+        binaries.append("curl")  # queries /readyz instead of kubectl
+    answer = sections(reader.ask(node, queries.HOST_CHECK, *binaries))
+    missing = ["kubectl or curl" if part.words == ("curl",) else part.words[0] for part in answer.get("missing", ())]
+    problems = [f"{binary} is not installed" for binary in missing]
+    problems += [f"{part.words[0]} is read-only" for part in answer.get("read-only", ())]
+    if answer.text("kubelet") != "loaded":
+        problems.append(f"systemd cannot start kubelet.service ({answer.text('kubelet') or 'no response'})")
+    return problems
+
+
+def _check_first_restart(reader: ClusterReader, step: Step[RestartReadersParams]) -> None:
+    """Check now what the first restart will check. Later restarts may depend on what earlier ones repair."""
+    params = step.params
+    if not params.peers or not serves(reader, step.node):
+        return
+    others = [node for node, _ in params.peers]
+    if not any(serves(reader, node) for node in others):
+        raise Refused(
+            f"the API server on {step.node} has to restart, but no other API server is ready",
+            remedy=f"repair {names(others)}, or accept API downtime and continue without them",
+            with_flags=[f"--skip-node {node}" for node in others],
+        )
+    if params.spare_etcd or len(params.control_planes) < 3:
+        return
+    if why := why_not_restart(reader, step.node, params.control_planes):
+        raise Refused(f"etcd on {step.node} has to restart, but {why}", remedy=suggest.orchestrator("etcd status"))

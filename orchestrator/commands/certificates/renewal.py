@@ -1,0 +1,136 @@
+"""Run the checks for `certificates renew`, and build its plan."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.certificates import hints, preflight
+from orchestrator.commands.certificates import plan as planner
+from orchestrator.commands.certificates.command import (
+    Options,
+    PlanNotes,
+    PreparedRun,
+    can_ask_api,
+    choose_source,
+    kubeconfig_params,
+    left_out,
+    plan_rollout,
+    read_own_kubeconfig,
+    read_settings,
+    refuse_unreached,
+    refuse_wrong_clocks,
+    with_settings,
+)
+from orchestrator.commands.certificates.configuration import YEAR_S
+from orchestrator.commands.certificates.facts import (
+    ADMIN_CONF,
+    CaKind,
+    CertificateFile,
+    HostCertificates,
+    is_due,
+    renewal_of,
+)
+from orchestrator.commands.certificates.hosts import Survey
+from orchestrator.commands.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN
+from orchestrator.commands.certificates.steps import Renewal
+from orchestrator.errors import Refused
+from orchestrator.output import bodies
+from orchestrator.output.text import ago, count, day
+from orchestrator.text import names
+
+
+def prepare_renewal(app: Connection, found: Survey, only: Collection[str], options: Options) -> PreparedRun:
+    """Plan the renewal on these nodes; without any, on all."""
+    source = choose_source(found)
+    needed = [name for name in found.unreached if name in only or (not only and found.nodes[name].control_plane)]
+    refuse_unreached(found, needed)
+    refuse_wrong_clocks(app, found)
+    now, notes = app.clock.wall(), PlanNotes(warnings=list(left_out(found)))
+    _refuse_invalid_or_external_ca(source, now)
+    hosts = [host for host in found.hosts.values() if not only or host.node in only]
+    renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
+    renewals = {node: files for node, files in sorted(renewals.items()) if files}
+    if renewals:
+        total = count(sum(map(len, renewals.values())), "certificate")
+        notes.summary.append(f"{total} on {names(list(renewals))}; the components that use them restart")
+    servers = {
+        node: [each.path for each in files] for node, files in renewals.items() if found.hosts[node].is_control_plane
+    }
+    rollout = plan_rollout(app, found, source, planner.RENEW, options, notes, restarts_servers=bool(servers))
+    if servers:
+        rollout = with_settings(rollout, read_settings(app, found, notes), found, servers, notes)
+        rollout = _with_renewed_kubeconfig(app, rollout, source, notes) if options.kubeconfig else rollout
+    notes.warnings += [
+        f"{source.short_path(file.path)} expires on {day(file.first.expires)}, and so will the new certificates. "
+        f"To replace it: {hints.replace_ca()}"
+        for file in source.signers
+        if file.first.expires < now + (rollout.policy.validity_s or YEAR_S)
+    ]
+    verify = preflight.UNVERIFIED not in options.accept
+    plan = planner.renew(rollout, renewals, verify=verify)
+    if renewals and verify:
+        repairs = source.node in renewals and not can_ask_api(app, source)
+        preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=True)
+    preflight.check_restarts(app.reader, plan)
+    return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
+
+
+def _find_renewals(
+    host: HostCertificates, source: HostCertificates, now: float, notes: PlanNotes
+) -> tuple[Renewal, ...]:
+    """Return the certificates to renew on a host, and warn about those that are due but not kubeadm's."""
+    renewals, foreign = [], []
+    for file in (file for file in host.leaves if is_due(file, now)):
+        change = renewal_of(file, source.signers)
+        if change and (host.is_control_plane or host.kubelet_name):
+            renewals.append(Renewal(file.path, file.first.fingerprint, change.value))
+        else:
+            foreign.append(host.short_path(file.path))
+    if foreign:
+        notes.warnings.append(f"{host.node}: not renewed (not issued by kubeadm's CAs): {names(foreign)}")
+    if copied := [host.short_path(each.path) for each in renewals if host.is_copied_by_minikube(each.path)]:
+        notes.warnings.append(
+            f"{host.node}: the next `minikube start` replaces {names(copied)} with minikube's own copies, "
+            "and renews those if they have expired"
+        )
+    return tuple(renewals)
+
+
+def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
+    for file in source.signers:
+        if not file.first.is_valid(now):
+            by_minikube = source.is_copied_by_minikube(file.path) and file.first.expires <= now
+            raise Refused(
+                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}, so new certificates would not work",
+                remedy="minikube start" if by_minikube else hints.replace_ca(),
+            )
+    if source.in_pki(CaKind.CLUSTER.public) not in (file.path for file in source.signers):
+        raise Refused(
+            f"no control plane node has {source.in_pki(CaKind.CLUSTER.key)}: an external CA issues the certificates",
+            remedy="have that CA sign the requests from `kubeadm certs generate-csr`; "
+            f"see `{suggest.orchestrator('help certificates')}`",
+        )
+
+
+def _why_invalid(file: CertificateFile, now: float) -> str:
+    if now < file.first.valid_from:
+        return f"is not valid until {bodies.utc(file.first.valid_from)} (in {ago(file.first.valid_from - now)})"
+    return f"expired on {day(file.first.expires)}"
+
+
+def _with_renewed_kubeconfig(
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes
+) -> planner.Rollout:
+    """Add the step for the user's kubeconfig, if that is a copy of admin.conf."""
+    own = read_own_kubeconfig(app)
+    client = own.client
+    if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(CaKind.CLUSTER)):
+        return rollout
+    if not own.can_take_key:
+        notes.warnings.append(f"your kubeconfig cannot be edited; afterwards, copy {ADMIN_CONF} from {source.node}")
+        return rollout
+    notes.summary.append(f"Update your certificate in {own.certificate.path} (a backup is kept)")
+    return replace(rollout, kubeconfig=kubeconfig_params(app, client))

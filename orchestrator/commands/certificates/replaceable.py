@@ -1,0 +1,76 @@
+"""Decide whether a CA can be replaced. It has to be kubeadm's own, and must not sign anything out of our reach."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from orchestrator.commands.certificates.facts import SIGNER, SIGNER_FLAG, CaKind, HostCertificates
+from orchestrator.errors import Refused
+
+#: The flags that have to point to kubeadm's files, for each CA that is replaced.
+_FLAGS = (
+    (CaKind.CLUSTER, "kube-apiserver", "client-ca-file", (CaKind.CLUSTER.public,)),
+    (CaKind.CLUSTER, "kube-controller-manager", SIGNER_FLAG, (CaKind.CLUSTER.public, SIGNER)),
+    (CaKind.CLUSTER, "kube-controller-manager", "root-ca-file", (CaKind.CLUSTER.public,)),
+    (CaKind.ETCD, "etcd", "trusted-ca-file", (CaKind.ETCD.public,)),
+    (CaKind.FRONT_PROXY, "kube-apiserver", "requestheader-client-ca-file", (CaKind.FRONT_PROXY.public,)),
+    (CaKind.SERVICE_ACCOUNTS, "kube-apiserver", "service-account-key-file", ("sa.pub",)),
+    (CaKind.SERVICE_ACCOUNTS, "kube-apiserver", "service-account-signing-key-file", ("sa.key",)),
+)
+_BY_HAND = "to do it by hand: https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/"
+_BY_MINIKUBE = "minikube creates a new CA after `minikube delete --all --purge`, which deletes all of its clusters"
+
+
+def default_cas(source: HostCertificates) -> tuple[CaKind, ...]:
+    """Return all CAs, except that of an etcd which kubeadm does not run."""
+    return tuple(ca for ca in CaKind if ca is not CaKind.ETCD or "etcd" in source.flags)
+
+
+def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]) -> None:
+    """Raise Refused if one of the CAs cannot be replaced."""
+    for ca in cas:
+        if why := next(_obstacles(hosts, source, ca), ""):
+            others = [each for each in default_cas(source) if not any(_obstacles(hosts, source, each))]
+            remedies = [f"to replace the others, pass --only {','.join(others)}"]
+            by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public))
+            raise Refused(
+                f"the {ca} CA cannot be replaced: {why}",
+                remedy="\n".join([*(remedies if others else ()), _BY_MINIKUBE if by_minikube else _BY_HAND]),
+            )
+
+
+def _obstacles(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
+    if source.is_copied_by_minikube(source.in_pki(ca.public)):
+        yield "all minikube profiles share it, and `minikube start` would restore the old one"
+    for host in hosts:
+        if host.is_control_plane:
+            yield from _unusual_flags(host, ca)
+    if source.in_pki(ca.key) not in source.keys:
+        yield f"{source.node} has no {source.in_pki(ca.key)}, so it is an external CA"
+    if ca is not CaKind.SERVICE_ACCOUNTS:
+        yield from _other_uses(hosts, source, ca)
+
+
+def _unusual_flags(host: HostCertificates, ca: CaKind) -> Iterator[str]:
+    for _, component, flag, usual in (row for row in _FLAGS if row[0] is ca):
+        value = host.flags.get(component, {}).get(flag, "")
+        if component not in host.flags:
+            yield f"{component} is not a static pod on {host.node}"
+        elif not any(host.is_same_file(value, host.in_pki(name)) for name in usual):
+            yield f"--{flag} of {component} on {host.node} is {value or 'missing'}, not {host.in_pki(usual[0])}"
+
+
+def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
+    file = source.file(source.in_pki(ca.public))
+    if not file or len(file.chain) > 1 or not file.first.is_issued_by(file.first):
+        yield f"{source.in_pki(ca.public)} on {source.node} is not a single self-signed certificate"
+        return
+    for host in hosts:
+        reached = (host.is_control_plane, bool(host.kubelet_name) and ca is CaKind.CLUSTER)
+        for leaf in (leaf for leaf in host.leaves if leaf.first.is_issued_by(file.first)):
+            service = "etcd" in leaf.users and "etcd" not in host.flags
+            if leaf.users and (service or not leaf.key or not any(reached)):
+                yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
+    etcd_trusts = source.file(source.flags["kube-apiserver"].get("etcd-cafile", ""))
+    if "etcd" not in source.flags and etcd_trusts and file.first.is_among(etcd_trusts.chain):
+        yield "an external etcd also uses it"

@@ -1,0 +1,194 @@
+"""Run the checks for `certificates replace-ca`, and build its plan."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NoReturn
+
+from orchestrator.accepting import accept_flag
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.certificates import clients, hints, preflight
+from orchestrator.commands.certificates import plan as planner
+from orchestrator.commands.certificates.cluster_steps import RestartPodsParams
+from orchestrator.commands.certificates.command import (
+    Options,
+    PlanNotes,
+    PreparedRun,
+    choose_source,
+    kubeconfig_params,
+    left_out,
+    plan_rollout,
+    read_own_kubeconfig,
+    read_settings,
+    refuse_unreached,
+    refuse_wrong_clocks,
+    with_settings,
+)
+from orchestrator.commands.certificates.facts import ADMIN_CONF, CaKind, HostCertificates, Phase, replacement_changes
+from orchestrator.commands.certificates.hosts import Survey
+from orchestrator.commands.certificates.pods import cutoff_of
+from orchestrator.commands.certificates.replaceable import default_cas, refuse_unreplaceable
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.output.text import ago
+from orchestrator.text import names
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplacementOptions(Options):
+    """The flags of `replace-ca`."""
+
+    only: tuple[CaKind, ...] = ()
+    keep_old: bool = False
+    restart_pods: bool = True
+    delete_emptydir_data: bool = False
+
+
+_PHASES = {
+    Phase.TRUST: "Trust both the old and the new CAs; restart the control plane and kubelets",
+    Phase.SWITCH: "Issue new certificates; restart the control plane and kubelets",
+    Phase.PODS: "Give pods their new tokens and CAs",
+    Phase.DROP: "Trust only the new CAs; restart the control plane and kubelets",
+}
+
+
+def prepare_replacement(app: Connection, found: Survey, options: ReplacementOptions) -> PreparedRun:
+    """Plan a replacement, or the rest of the one that is in progress."""
+    source = choose_source(found)
+    refuse_unreached(found, list(found.unreached))
+    staged, notes = source.replacement, PlanNotes(warnings=list(left_out(found)))
+    cas = staged.cas or options.only or default_cas(source)
+    if options.only and set(options.only) != set(cas):
+        raise BadUsage(f"a replacement of {', '.join(cas)} is in progress", remedy="omit --only to finish it")
+    if not staged.cas:
+        refuse_unreplaceable(found.hosts.values(), source, cas)
+    refuse_wrong_clocks(app, found)
+    rollout = plan_rollout(app, found, source, planner.REPLACE, options, notes, restarts_servers=True)
+    phases = _choose_phases(app, found, source, rollout, keep_old=options.keep_old)
+    drops_first = phases == (Phase.DROP,)
+    repairs = drops_first or rollout.at_once
+    preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=False)
+    if not repairs and not staged.cas:
+        preflight.check_leaders(app.reader, source)
+    settings = read_settings(app, found, notes)
+    if settings.policy.ca_validity_s and not staged.cas:
+        notes.summary.append(f"The new CAs are valid for {ago(settings.policy.ca_validity_s)}")
+    rollout = with_settings(rollout, settings, found, _find_reissued(found, source, cas), notes)
+    pods = clients.PodRestarts()
+    if drops_first:
+        notes.summary.append("The remaining nodes and the pods follow once the API is back")
+        if options.restart_pods and not options.delete_emptydir_data:
+            notes.summary.append("Workloads with an emptyDir are only restarted with --delete-emptydir-data")
+    else:
+        if CaKind.CLUSTER in cas:
+            rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
+        pods = _check_clients(app, source, cas, options, notes)
+    restarts = RestartPodsParams(restart=options.restart_pods, workloads=pods.rollouts)
+    plan = planner.replace_cas(rollout, cas, phases, restarts, create=not staged.cas)
+    preflight.check_restarts(app.reader, plan)
+    lines = [
+        f"CAs{' (in progress)' if staged.cas else ''}: {', '.join(cas)}",
+        f"Hosts: {names([*rollout.servers, *rollout.workers])}",
+        *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
+    ]
+    return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.left)
+
+
+def _choose_phases(
+    app: Connection, found: Survey, source: HostCertificates, rollout: planner.Rollout, *, keep_old: bool
+) -> tuple[Phase, ...]:
+    """Return the phases of this run. If hosts drop the old CAs before the pods restart, that is a separate run."""
+    staged = source.replacement
+    invalid = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
+    if rollout.at_once and not invalid and Phase.DROP not in staged.began:
+        raise Refused(
+            "no API server is ready",
+            remedy=f"if certificates have expired or are not valid yet: {hints.renew()}",
+        )
+    phases = planner.phases_left(staged.began, at_once=rollout.at_once, keep_old=keep_old)
+    if Phase.DROP not in phases:
+        return phases
+    if keep_old:
+        raise Refused(
+            "the old CAs cannot be kept: they are not valid, or are already being removed",
+            remedy=f"continue without --keep-old: {hints.replace_ca()}",
+        )
+    if not found.listed and not rollout.at_once:
+        raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
+    if phases[0] is Phase.DROP:
+        # Predicting whether a pod comes back needs the API, and all nodes working again.
+        hosts = (found.hosts[node] for node in (*rollout.servers, *rollout.workers))
+        dropped = Phase.DROP in staged.began and not any(replacement_changes(h, staged, Phase.DROP) for h in hosts)
+        if not (dropped and found.listed):
+            return (Phase.DROP,)
+    return phases
+
+
+def _find_reissued(found: Survey, source: HostCertificates, cas: Collection[CaKind]) -> dict[str, list[str]]:
+    """Return the paths of the certificates from the old CAs, for each control plane node."""
+    old = [clients.old_ca(source, each) for each in cas if each is not CaKind.SERVICE_ACCOUNTS]
+    return {
+        host.node: [file.path for file in host.leaves if any(map(file.first.is_issued_by, old))]
+        for host in found.control_planes
+    }
+
+
+def _with_own_kubeconfig(
+    app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes, *, wanted: bool
+) -> planner.Rollout:
+    """Add the steps for the user's kubeconfig, or a warning if the user will be locked out."""
+    own, old = read_own_kubeconfig(app), clients.old_ca(source, CaKind.CLUSTER)
+    client = own.client if own.client and own.client.is_issued_by(old) else None
+    if not old.is_among(own.ca.certificates) and not client:
+        return rollout
+    if wanted and own.ca.is_writable and (not client or own.can_take_key):
+        what = "the CA and your certificate" if client else "the CA"
+        notes.summary.append(f"Update {what} in {own.ca.path} (a backup is kept)")
+        return replace(rollout, kubeconfig=kubeconfig_params(app, client))
+    notes.warnings.append(f"your kubeconfig is not updated; afterwards, copy {ADMIN_CONF} from {source.node}")
+    return rollout
+
+
+def _check_clients(
+    app: Connection,
+    source: HostCertificates,
+    cas: Sequence[CaKind],
+    options: ReplacementOptions,
+    notes: PlanNotes,
+) -> clients.PodRestarts:
+    """Decide which pods restart, and say who loses access when the old CAs are removed."""
+    began = source.replacement.began
+    pods = clients.plan_pod_restarts(
+        app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
+    )
+    removes_ca = CaKind.CLUSTER in cas and not options.keep_old
+    if removes_ca and pods.infrastructure and preflight.STALE_PODS not in options.accept:
+        _refuse_cutting_off(pods, began)
+    if pods.rollouts:
+        when = "when you finish the replacement" if options.keep_old else "one at a time"
+        notes.summary.append(f"Restart workloads {when}: {names(pods.rollouts)}")
+    if pods.left:
+        notes.warnings.append(clients.describe_left(pods.left, old_is_trusted=Phase.DROP not in began))
+    if pods.with_empty_dir:
+        notes.warnings.append(f"--delete-emptydir-data would also restart {names(pods.with_empty_dir, 10)}")
+    notes.warnings += [*pods.warnings, *clients.describe_copies(app, source, cas)]
+    if CaKind.CLUSTER in cas:
+        notes.warnings.append(clients.describe_users(app, source))
+    if not began and not options.keep_old:
+        notes.warnings.append("to get time to update clients, use --keep-old: it pauses while both CAs are trusted")
+    return pods
+
+
+def _refuse_cutting_off(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
+    """Refuse to finish while workloads that others depend on trust only the old CA."""
+    lines = [f"  {name}: {pods.left[name]}" for name in pods.infrastructure]
+    steps = [] if cutoff_of(began) else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
+    steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
+    remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]
+    if not set(pods.with_empty_dir).isdisjoint(pods.infrastructure):
+        remedies.append(f"or use --delete-emptydir-data, which deletes that data in {names(pods.with_empty_dir, 10)}")
+    remedies.append(f"or, if they do not need the API, use {accept_flag(preflight.STALE_PODS)}")
+    raise Refused(
+        "\n".join(["these system workloads need the new CA, but cannot be restarted safely:", *lines]),
+        remedy="\n".join(remedies),
+    )

@@ -1,0 +1,77 @@
+# Restart the kubelet, and the static pods that read certificates. $1 the address of the `kubernetes` Service, or "";
+# $2 seconds that they have to stay up before the next host may follow; $3 `spare` if etcd keeps running.
+# note_peer.sh has recorded the target of the detour.
+# The processes are terminated while the kubelet is stopped. A starting kubelet runs them again immediately, without a
+# back-off, and even without an API server.
+. ./cluster/facts/ask_api.sh; . ./maintenance/components/kubelet.sh; . ./commands/certificates/places.sh; . ./maintenance/components/detour.sh
+. ./cluster/facts/pod_logs.sh
+take_turn
+[ -e "$pending" ] || exit 0
+
+# `finish SECONDS PROCESS…` terminates processes. An API server would wait for its watches, which never close.
+finish() {
+  patience=$1; shift
+  for process; do kill "$process" 2> /dev/null; done
+  for process; do timeout "$patience" tail -s 0.1 --pid="$process" -f /dev/null || kill -9 "$process"; done
+}
+# The processes of other static pods that read a kubeconfig or a certificate, such as kube-vip.
+# Source: see processes.sh.
+other_static_pods() {
+  grep -l -s -E -e '/etc/kubernetes/(pki|[a-z-]*\.conf)' -e "$pki" "$pods"/* | while read -r file; do
+    name=$(tr -d "\"'\r" < "$file" | sed -n 's/^  name: *//p' | sed 1q)
+    case $name in '' | etcd | kube-apiserver | kube-controller-manager | kube-scheduler) continue ;; esac
+    for pod in /var/log/pods/*_"$name"-*_*; do
+      case ${pod##*_} in *[!0-9a-f]*) continue ;; esac
+      grep -l -s "pod${pod##*_}" /proc/[0-9]*/cgroup | cut -d / -f 3 | while read -r process; do
+        grep -q -s -x pause "/proc/$process/comm" || echo "$process"
+      done
+    done
+  done
+}
+is_back() {
+  said="the kubelet is not running; see journalctl -u kubelet"
+  systemctl is-active --quiet kubelet || return
+  [ -n "$address" ] || return 0
+  for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+    [ -f "$pods/$name.yaml" ] && ! runs "$name" || continue
+    said=$(last_log_line "$name")
+    said="$name is not running: ${said:-see crictl ps -a --name $name}"
+    return 1
+  done
+  said=$(api get --raw /readyz) || {
+    failing=$(failing_checks "$said")
+    if [ -n "$failing" ]; then said="the API server is not ready (failing: $failing)"
+    else said="the API server is not ready: $(echo "$said" | tail -n 1 | cut -c -200)"; fi
+    return 1
+  }
+}
+
+at_exit 'awake; [ -z "$address" ] || end_detour'
+steady=$2 peer=$(cat "$pending")
+if [ -n "$address" ]; then
+  end_detour
+  if [ -n "$peer" ] && detour "${port:-6443}" "$1" "$peer"; then
+    steady=1; sleep 1  # for the requests that have just arrived
+  elif [ -n "$peer" ]; then
+    end_detour; echo "no detour: iptables rejected the rules"
+  fi
+fi
+systemctl stop kubelet || exit
+# shellcheck disable=SC2046  # a word for each process
+{
+  finish 5 $(other_static_pods)  # first: kube-vip hands its address over through the API server
+  finish 3 $(pids_of kube-controller-manager; pids_of kube-scheduler)
+  finish 3 $(pids_of kube-apiserver)
+  [ -n "${3:-}" ] || finish 10 $(pids_of etcd)
+}
+awake
+end=$(($(date +%s) + 240)) since=
+while :; do
+  now=$(date +%s)
+  if is_back; then since=${since:-$now}; else since=; fi
+  [ -z "$since" ] || [ $((now - since)) -lt "$steady" ] || break
+  [ "$now" -lt "$end" ] || { echo "$said" >&2; exit 6; }
+  sleep 1
+done
+[ -z "$address" ] || end_detour
+rm -f "$pending"

@@ -1,0 +1,425 @@
+"""The steps that change files and restart components, on hosts and on this machine."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterable, Sequence
+from functools import cache, partial
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
+from orchestrator.commands.certificates import issuing, queries
+from orchestrator.commands.certificates.configuration import IssuingPolicy
+from orchestrator.commands.certificates.contents import embedded_key, new_contents
+from orchestrator.commands.certificates.facts import (
+    ADMIN_CONF,
+    STAGE_DIRECTORY,
+    CaKind,
+    CertificateFile,
+    Edit,
+    FileChange,
+    HostCertificates,
+    Phase,
+    StagedReplacement,
+    parse_certificates,
+    parse_host_certificates,
+    parse_replacement,
+    replacement_changes,
+    with_trust,
+)
+from orchestrator.commands.certificates.own_kubeconfig import (
+    ADMIN,
+    Credential,
+    OwnKubeconfig,
+    read_own,
+    replace_credentials,
+)
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import HostError, Refused
+from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.shell import script
+from orchestrator.text import names
+
+FILES_S = 120.0
+#: How long a restart waits for another API server to serve.
+PEER_WAIT_S = 60.0
+#: How long a restarted component has to stay up: an API server until load balancers notice it, and a kubelet.
+NOTICE_S, KUBELET_S = 10, 2
+
+_GOALS = {
+    Phase.TRUST: "trust the old and the new CAs",
+    Phase.SWITCH: "certificates and keys from the new CAs",
+    Phase.PODS: "new tokens and CAs for pods",
+    Phase.DROP: "trust only the new CAs",
+}
+
+
+def superseded() -> Blocked:
+    """Return the decision for a step of a replacement that another run has taken over."""
+    remedy = f"to see what is left: {suggest.orchestrator('certificates')}"
+    return Blocked("another run has continued or finished this replacement", remedy)
+
+
+class CertificateParams(Params, frozen=True, kw_only=True):
+    """The parameters that all certificate steps share."""
+
+    LOCK = "both"
+
+    source: str = ""  # the control plane node that has the CAs, and whose API server is queried
+    phase: Phase | None = None  # None in a renewal
+    policy: IssuingPolicy = IssuingPolicy()
+
+
+def read_host(reader: ClusterReader, node: str) -> HostCertificates:
+    """Read the certificates of a host."""
+    return parse_host_certificates(node, reader.ask(node, queries.CERTIFICATES))
+
+
+def read_replacement(reader: ClusterReader, node: str) -> StagedReplacement:
+    """Read the replacement that is in progress on a control plane node."""
+    return parse_replacement(sections(reader.ask(node, queries.STAGE)))
+
+
+def serves(reader: ClusterReader, node: str) -> bool:
+    """Return whether a control plane node's API server responds. False if the host is unreachable."""
+    try:
+        return "serves" in sections(reader.ask(node, queries.SERVES))
+    except HostError:
+        return False
+
+
+def run_script(writer: ClusterWriter, node: str, name: str, *words: str, lines: Iterable[str] = ()) -> None:
+    """Run a script on a host. Its input is not recorded."""
+    host, stdin = writer.host(node), "".join(f"{line}\n" for line in lines).encode()
+    done = host.run(["sh", "-c", script(__file__, name), "sh", *words], timeout_s=FILES_S, stdin=stdin, repeatable=True)
+    check_result(host, done, remedy=f"fix the problem on {node}, then resume")
+    writer.host(node)  # invalidates the cached facts about the host
+
+
+def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
+    return writer.host(node).read(path, timeout_s=FILES_S)
+
+
+def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
+    """Return whether the phase is the latest that has begun. Steps of an earlier one would revert the hosts."""
+    return [each for each in Phase if each in replacement.began][-1:] == [phase]
+
+
+def _issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
+    """Return a new CA by its name, or one that is in use by the path of its certificate."""
+    if name.startswith("/"):
+        listed = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
+        if not listed:
+            raise Refused(f"{source}: {name} contains no certificate", remedy="restore the file, then resume")
+        certificate, key = listed[0], re.sub(r"\.crt$", ".key", name)
+    else:
+        certificate = read_replacement(writer, source).certificate(CaKind(name), "new")
+        key = f"{STAGE_DIRECTORY}/{name}.key"
+    return issuing.load_issuer(certificate, _read_file(writer, source, key), f"{key} on {source}")
+
+
+class BeginPhaseParams(CertificateParams, frozen=True, kw_only=True):
+    """The phase that begins."""
+
+    ACTION = "certificates.begin"
+    CONFIRMED = True
+
+    create: tuple[CaKind, ...] = ()  # the CAs that this step creates
+
+
+class BeginPhase:
+    """Record on a control plane node that a phase begins. The first phase also stages the new CAs there."""
+
+    params = BeginPhaseParams
+
+    def probe(self, reader: ClusterReader, step: Step[BeginPhaseParams]) -> Facts:
+        own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
+        return {"began": sorted(own.began), "staged": bool(source.cas), "same": own.keys in ({}, source.keys)}
+
+    def decide(self, facts: Facts, step: Step[BeginPhaseParams], previous: Previous) -> Decision:
+        """Done when the host has recorded the phase."""
+        phase, create = step.params.phase or Phase.TRUST, step.params.create
+        if not facts["same"]:
+            return Blocked(
+                f"the new CAs on {step.node} differ from those on {step.params.source}",
+                f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
+            )
+        if phase in facts["began"]:
+            return Done(_GOALS[phase])
+        if previous and not facts["staged"] and not create:
+            return superseded()
+        return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
+
+    def apply(self, writer: ClusterWriter, step: Step[BeginPhaseParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        source, files = step.params.source, {}
+        if not facts["staged"]:
+            if not step.params.create:
+                blocked = superseded()
+                raise Refused(blocked.why, remedy=blocked.remedy)
+            files = self._create(writer, step.params, run.clock.wall())
+        elif not facts["began"]:
+            staged = read_replacement(writer, source)
+            files = {name: text.encode() for name, text in staged.public.items()}
+            files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
+        lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
+        run_script(writer, step.node, "create_stage.sh", str(step.params.phase), lines=lines)
+
+    def _create(self, writer: ClusterWriter, params: BeginPhaseParams, now: float) -> dict[str, bytes]:
+        source = read_host(writer, params.source)
+        files: dict[str, bytes] = {}
+        for ca in params.create:
+            if ca is CaKind.SERVICE_ACCOUNTS:
+                files |= issuing.next_token_key(source.token_keys, params.policy)
+            else:
+                old = _issuer(writer, source.node, source.in_pki(ca.public))
+                files |= issuing.next_ca(ca, old, now, params.policy)
+        return files
+
+
+class Renewal(msgspec.Struct, frozen=True):
+    """A certificate that is renewed."""
+
+    path: str
+    fingerprint: str  # of the old certificate
+    #: The path of the CA on the source node; "" if the kubelet creates the new certificate itself.
+    ca_path: str = msgspec.field(name="authority")
+
+
+class WriteFilesParams(CertificateParams, frozen=True, kw_only=True):
+    """The certificates to renew, or the phase of a replacement."""
+
+    ACTION = "certificates.write"
+    CONFIRMED = True
+
+    renewals: tuple[Renewal, ...] = ()
+    added_names: tuple[tuple[str, tuple[str, ...]], ...] = ()  # paths, each with the names that its certificate gains
+
+
+class WriteFiles:
+    """Replace certificates, keys and kubeconfigs on a host."""
+
+    params = WriteFilesParams
+
+    def probe(self, reader: ClusterReader, step: Step[WriteFilesParams]) -> Facts:
+        host = read_host(reader, step.node)
+        changes = self._changes(reader, step, host)
+        return {"files": changes and list(dict.fromkeys(host.short_path(change.path) for change in changes))}
+
+    def decide(self, facts: Facts, step: Step[WriteFilesParams], previous: Previous) -> Decision:
+        """Done when no file is left to change."""
+        if facts["files"] is None:
+            return superseded() if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
+        if facts["files"]:
+            return Needed(names(facts["files"], 20), again=True)
+        return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
+
+    def apply(self, writer: ClusterWriter, step: Step[WriteFilesParams], facts: Facts, run: StepContext) -> None:
+        source, phase, host = step.params.source, step.params.phase, read_host(writer, step.node)
+        issuer = cache(partial(_issuer, writer, source))
+        cross = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
+
+        def issue(file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
+            # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
+            policy = IssuingPolicy() if file.rotates else step.params.policy
+            added = dict(step.params.added_names).get(file.path, ())
+            certificate, key = issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
+            if phase is None:
+                return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
+            shown = cross if ca == CaKind.CLUSTER and file.first.is_serving else ""
+            return certificate + shown.encode(), key
+
+        files = new_contents(
+            host, self._changes(writer, step, host) or (), issue=issue,
+            read=partial(_read_file, writer, step.node), read_key=partial(_read_file, writer, source),
+        )  # fmt: skip
+        lines = (
+            f"{644 if path.endswith('.crt') else 600} {path} {base64.b64encode(content).decode()}"
+            if content
+            else f"remove {path}"
+            for path, content in files.items()
+        )
+        run.guard()
+        run_script(writer, step.node, "install_files.sh", step.params.plan, lines=lines)
+
+    def _changes(
+        self, reader: ClusterReader, step: Step[WriteFilesParams], host: HostCertificates
+    ) -> Sequence[FileChange] | None:
+        """Return what is left to change; None if the replacement is not in the step's phase."""
+        if phase := step.params.phase:
+            replacement = read_replacement(reader, step.params.source)
+            return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
+        return [
+            FileChange(file.path, Edit.ISSUE if renewal.ca_path else Edit.REMOVE, renewal.ca_path)
+            for renewal in step.params.renewals
+            if (file := host.file(renewal.path)) and file.first.fingerprint == renewal.fingerprint
+        ]
+
+
+class RestartReadersParams(CertificateParams, frozen=True, kw_only=True):
+    """How a control plane node restarts. On a worker, only the kubelet restarts."""
+
+    ACTION = "certificates.restart"
+
+    peers: tuple[tuple[str, str], ...] = ()  # the other control plane nodes with `ADDRESS:PORT`, if one must be up
+    detour: bool = False  # redirect new connections to one of them during the restart
+    service: str = ""  # the address of the `kubernetes` Service
+    #: A change of the etcd leader fails the reads in flight, and only new CAs need an etcd restart.
+    #: Source: etcd, "Transport security model": certificates are read again for each connection.
+    spare_etcd: bool = False
+
+
+class RestartReaders:
+    """Restart the components that read the changed files. The restart continues even if this process dies."""
+
+    params = RestartReadersParams
+
+    def probe(self, reader: ClusterReader, step: Step[RestartReadersParams]) -> Facts:
+        pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
+        return {"pending": pending, "trace": reader.job_status(step.node, _job(step)).state if pending else ""}
+
+    def decide(self, facts: Facts, step: Step[RestartReadersParams], previous: Previous) -> Decision:
+        """Done when the components have restarted since the last change."""
+        what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
+        return Needed(what) if facts["pending"] or not previous else Done(what)
+
+    def apply(self, writer: ClusterWriter, step: Step[RestartReadersParams], facts: Facts, run: StepContext) -> None:
+        params, peer = step.params, ""
+        if params.peers and facts["trace"] != "running":
+            if serves(writer, step.node):  # otherwise no client is affected, and the restart may be the repair
+                if not params.spare_etcd:
+                    wait_for_quorum_without(writer, step, facts, run)
+                peer = self._wait_for_peer(writer, step, run)
+            else:
+                peer = _serving_peer(writer, params)
+        run.guard()
+        steady_s = KUBELET_S
+        if step.node in params.control_planes or params.peers:
+            steady_s = NOTICE_S if params.peers else 0
+            run.emit("step.progress", doing="restarting the control plane", api_down=True)
+        # A resumed run finds the command by its arguments. The peer may differ by then, so it is passed in a file.
+        if facts["trace"] != "running":
+            run_script(writer, step.node, "note_peer.sh", peer if params.detour else "")
+        argv = ["sh", "-c", script(__file__, "restart.sh"), "sh", params.service, str(steady_s)]
+        argv += ["spare"] if params.spare_etcd else []
+        done = writer.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
+        if "no detour" in done.text:
+            why = "cannot redirect clients with iptables; requests may have failed until the load balancer noticed"
+            run.emit("step.waiting", level="warning", why=why)
+        check_result(writer.host(step.node), done, remedy=f"fix the problem on {step.node}, then resume")
+
+    def _wait_for_peer(self, writer: ClusterWriter, step: Step[RestartReadersParams], run: StepContext) -> str:
+        found = [""]
+
+        def check() -> str:
+            found[0] = _serving_peer(writer, step.params)
+            return "" if found[0] else "no other API server is ready"
+
+        if why := poll_until_clear(run, check, PEER_WAIT_S):
+            raise Refused(
+                f"{step.node}: its API server has to restart, but {why}",
+                remedy="repair another control plane node, then resume",
+            )
+        return found[0]
+
+
+def _serving_peer(reader: ClusterReader, params: RestartReadersParams) -> str:
+    return next((address for node, address in params.peers if serves(reader, node)), "")
+
+
+def _job(step: Step[Any]) -> JobId:
+    return JobId(step.params.plan, step.id)
+
+
+class UpdateKubeconfigParams(CertificateParams, frozen=True, kw_only=True):
+    """The user's kubeconfig context, and what changes in it."""
+
+    ACTION = "certificates.kubeconfig"
+
+    files: tuple[str, ...]
+    context: str
+    fingerprint: str = ""  # of the certificate that is replaced; "" if the user keeps the credentials
+
+
+class UpdateKubeconfig:
+    """Update the CAs and the client certificate in the user's kubeconfig."""
+
+    params = UpdateKubeconfigParams
+
+    def probe(self, reader: ClusterReader, step: Step[UpdateKubeconfigParams]) -> Facts:
+        own = read_own(step.params.files, step.params.context)
+        trust = self._trust(reader, step.params, own)
+        login = bool(own.client and own.client.fingerprint == step.params.fingerprint)
+        paths = []
+        if trust or step.params.phase:
+            paths.append(own.ca.path)
+        if login:
+            paths.append(own.certificate.path)
+        return {"trust": trust, "login": login, "paths": [str(path) for path in dict.fromkeys(paths)]}
+
+    def decide(self, facts: Facts, step: Step[UpdateKubeconfigParams], previous: Previous) -> Decision:
+        """Done when the context has the CAs of the phase, and no longer the old certificate."""
+        if facts["trust"] or facts["login"] or (step.params.phase and not previous):
+            return Needed(f"{', '.join(facts['paths'])} on this machine; a backup is kept next to it")
+        return Done(f"context {step.params.context}")
+
+    def apply(self, writer: ClusterWriter, step: Step[UpdateKubeconfigParams], facts: Facts, run: StepContext) -> None:
+        params = step.params
+        own = read_own(params.files, params.context)
+        new: dict[Credential, bytes] = {own.ca: facts["trust"].encode()} if facts["trust"] else {}
+        if facts["login"] and own.client:
+            admin = read_host(writer, step.node).file(ADMIN_CONF)
+            if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
+                certificate, key = admin.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
+            else:  # any other user keeps their identity and their expiry date
+                in_use = read_host(writer, params.source).in_pki(CaKind.CLUSTER.public)
+                issuer = _issuer(writer, params.source, CaKind.CLUSTER if params.phase else in_use)
+                expires = own.client.expires if params.phase and own.client.expires > run.clock.wall() else None
+                certificate, key = issuer.reissue(own.client, run.clock.wall(), params.policy, expires=expires)
+            shared = own.key == own.certificate
+            new |= {own.certificate: certificate + key} if shared else {own.key: key, own.certificate: certificate}
+        run.guard()
+        replace_credentials(new, params.plan)
+
+    def _trust(self, reader: ClusterReader, params: UpdateKubeconfigParams, own: OwnKubeconfig) -> str:
+        """Return the CAs that the context has to trust; "" if it already trusts them."""
+        if params.phase is None:
+            return ""
+        trusted = own.ca.certificates
+        wanted = with_trust(trusted, read_replacement(reader, params.source), params.phase)
+        return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
+
+
+class FinishReplacementParams(CertificateParams, frozen=True, kw_only=True):
+    """The end of a replacement."""
+
+    ACTION = "certificates.finish"
+
+
+class FinishReplacement:
+    """Remove the staged CAs from a control plane node."""
+
+    params = FinishReplacementParams
+
+    def probe(self, reader: ClusterReader, step: Step[FinishReplacementParams]) -> Facts:
+        return {"began": sorted(read_replacement(reader, step.node).began)}
+
+    def decide(self, facts: Facts, step: Step[FinishReplacementParams], previous: Previous) -> Decision:
+        """Done when the staging directory is gone."""
+        if previous and facts["began"] and Phase.DROP not in facts["began"]:
+            return superseded()
+        if facts["began"] or not previous:
+            return Needed(f"remove {STAGE_DIRECTORY}")
+        return Done("no copy of a new key is left")
+
+    def apply(self, writer: ClusterWriter, step: Step[FinishReplacementParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        run_script(writer, step.node, "remove_stage.sh")

@@ -1,0 +1,421 @@
+"""The steps that use the API: taint nodes, delete pods, and wait for nodes and applications."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
+from orchestrator.cluster.nodes import find_node
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.cluster import order
+from orchestrator.commands.cluster.host_steps import CAUSE, failing_unit, read_activity
+from orchestrator.commands.cluster.order import LEFT_OUT, STOPPED, ApplicationState, StagedApplication
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiError, GoalNotReached, Refused
+from orchestrator.kube import permissions
+from orchestrator.kube.causes import MOST, find_causes, why_short
+from orchestrator.kube.evictions import pod_path
+from orchestrator.kube.lease import RUN_ANNOTATION
+from orchestrator.kube.model import Node, Pod
+from orchestrator.kube.protocols import Denied
+from orchestrator.maintenance.health.health_gate import LeaseAge, node_problem
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.text import elapsed, names, shorten
+
+#: The kinds of runs.
+STOP, START = "cluster-stop", "cluster-start"
+REQUEST_S = 30.0
+#: An unreachable API server is not tried again for this long. Otherwise a preview would wait for it in each step.
+SILENT_S = 1.0
+_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
+_RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
+_NO_API = "once the API is up"
+
+
+def start_command(without: Sequence[str] = ()) -> suggest.Suggestion:
+    """Suggest starting the cluster without exactly these hosts. The user's other options are kept."""
+    flags = [word for name in without for word in ("--skip-node", name)]
+    return suggest.orchestrator("cluster start", *flags).keeping_options(without=("--skip-node",))
+
+
+def _is_tainted(node: Node) -> bool:
+    return any(taint.key == STOPPED.key for taint in node.taints)
+
+
+class ApiProbe:
+    """Detects quickly that the API is down. Other requests would wait a minute for it."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._last = (-math.inf, "")
+
+    def why(self, reader: ClusterReader) -> str:
+        """Return why the API is unreachable; "" if it responds."""
+        at, why = self._last
+        if self._clock.now() - at < SILENT_S:
+            return why
+        try:
+            reader.ping_api()
+        except ApiError as err:
+            self._last = (self._clock.now(), str(err))
+            return str(err)
+        return ""
+
+
+# ---- the stop -------------------------------------------------------------------------------------------------------
+
+
+class TaintNodesParams(Params, frozen=True):
+    """All nodes."""
+
+    ACTION = "power.taint"
+    ON_NODE = False
+
+
+class TaintNodes:
+    """Keep new pods off all nodes."""
+
+    params = TaintNodesParams
+
+    def probe(self, reader: ClusterReader, step: Step[TaintNodesParams]) -> Facts:
+        return {"open": [node.name for node in reader.nodes() if not _is_tainted(node)]}
+
+    def decide(self, facts: Facts, step: Step[TaintNodesParams], previous: Previous) -> Decision:
+        return Needed(str(STOPPED), again=True) if facts["open"] else Done("all are tainted")
+
+    def apply(self, writer: ClusterWriter, step: Step[TaintNodesParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        run_all(facts["open"], lambda name: writer.add_taint(writer.node(name), STOPPED))
+
+
+class DeletePodsParams(Params, frozen=True):
+    """The applications of one stage."""
+
+    ACTION = "power.delete"
+    ON_NODE = False
+
+    applications: tuple[StagedApplication, ...]
+    nodes: tuple[str, ...]  # the nodes that stop; pods and volumes on other nodes are left alone
+    volumes: tuple[str, ...] = ()  # the volumes to unmount, by their names in a node's status
+
+
+class DeletePods:
+    """Delete the pods of applications, and wait until they have terminated and their volumes are unmounted.
+
+    Pods are not evicted, because a PDB keeps an application available, and these are meant to stop.
+    Source: `attachdetach/reconciler`: a volume leaves the status of its node once it is unmounted, before the detach.
+    """
+
+    params = DeletePodsParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def _left(self, reader: ClusterReader, params: DeletePodsParams) -> dict[StagedApplication, list[Pod]]:
+        def occupies(pod: Pod) -> bool:
+            ending = pod.deleting_since is not None and pod.kept_s(self._clock.wall()) is None
+            return pod.node in params.nodes and (ending or not pod.finished)
+
+        groups = order.group_pods(filter(occupies, reader.pods()), reader.workloads())
+        return {each: groups[each.key] for each in params.applications if each.key in groups}
+
+    def probe(self, reader: ClusterReader, step: Step[DeletePodsParams]) -> Facts:
+        params = step.params
+        nodes = [node for node in reader.nodes() if node.name in params.nodes] if params.volumes else []
+        return {
+            "pods": [pod.key for pods in self._left(reader, params).values() for pod in pods],
+            "attached": [volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
+        }
+
+    def decide(self, facts: Facts, step: Step[DeletePodsParams], previous: Previous) -> Decision:
+        if facts["pods"]:
+            return Needed(names(facts["pods"], 3), again=True)
+        return Needed(f"still attached: {names(facts['attached'], 2)}") if facts["attached"] else Done("stopped")
+
+    def apply(self, writer: ClusterWriter, step: Step[DeletePodsParams], facts: Facts, run: StepContext) -> None:
+        def delete(pod: Pod) -> None:
+            answer = writer.delete(pod, grace_s=None, timeout_s=REQUEST_S)
+            if isinstance(answer, Denied):
+                keep = f"or stop its pods in place: repeat the command with --stage {pod.namespace}={order.SYSTEM}"
+                raise Refused(f"cannot delete pod {pod.key}: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
+
+        def delete_next() -> str:
+            left = self._left(writer, step.params)
+            run.waiting()
+            due = {pod.key: pod for each, pods in left.items() for pod in order.next_to_delete(each, pods)}
+            run_all(due, lambda key: delete(due[key]))
+            decision = self.decide(self.probe(writer, step), step, {})
+            return decision.why if isinstance(decision, Needed) else ""
+
+        poll_until_clear(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
+
+
+class ResignParams(Params, frozen=True):
+    """The lease of the controller managers, all of which have stopped."""
+
+    ACTION = "power.resign"
+    ON_NODE = False
+
+
+class Resign:
+    """Try to release the stopped leader's lease. Otherwise the next leader waits 15 s after the start.
+
+    Source: kube-scheduler does this when it exits, kube-controller-manager does not. client-go's leader election
+    takes a lease without a holder at once.
+    """
+
+    params = ResignParams
+
+    def __init__(self) -> None:
+        self._tried: set[str] = set()
+
+    def probe(self, reader: ClusterReader, step: Step[ResignParams]) -> Facts:
+        return {}
+
+    def decide(self, facts: Facts, step: Step[ResignParams], previous: Previous) -> Decision:
+        return Done("tried") if step.id in self._tried else Needed("for a faster start")
+
+    def apply(self, writer: ClusterWriter, step: Step[ResignParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        with contextlib.suppress(ApiError):
+            writer.ping_api()
+            writer.objects().merge(f"{_LEASES}/{CONTROLLER_MANAGER}", {"spec": {"holderIdentity": ""}})
+        self._tried.add(step.id)
+
+
+# ---- the start ------------------------------------------------------------------------------------------------------
+
+
+class AwaitNodesParams(Params, frozen=True):
+    """The nodes that were started."""
+
+    ACTION = "power.nodes"
+    ON_NODE = False
+
+    nodes: dict[str, tuple[str, ...]]  # name -> the units that were started there
+    absent: tuple[str, ...] = ()  # the hosts that were left out
+
+
+class AwaitNodes:
+    """Wait until the nodes are Ready, and have updated the status of their pods.
+
+    At first, the API still has the state from before the stop, in which all nodes and pods are ready.
+    """
+
+    params = AwaitNodesParams
+
+    def __init__(self, clock: Clock, api_probe: ApiProbe) -> None:
+        self._leases = LeaseAge(clock)
+        self._api_probe = api_probe
+
+    def _problem(self, reader: ClusterReader, params: AwaitNodesParams, name: str) -> str:
+        if find_node(reader, name) is None:
+            return ""
+        if problem := node_problem(self._leases, reader, name):
+            unit = failing_unit(reader, name, params.nodes[name])
+            return f"{name}: {unit}" if unit else problem
+        pods = [pod for pod in reader.pods_on(name).pods if pod.ready and not pod.mirror]
+        running = read_activity(reader, name).containers
+        old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
+        return f"{name} has not yet updated the status of {names(old, 1)}" if old else ""
+
+    def probe(self, reader: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
+        if why := self._api_probe.why(reader):
+            return {"problems": [why], "silent": True, "late": []}
+        problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
+        late = [name for name, problem in problems.items() if problem]
+        return {"problems": [problems[name] for name in late], "silent": False, "late": late}
+
+    def decide(self, facts: Facts, step: Step[AwaitNodesParams], previous: Previous) -> Decision:
+        if not facts["problems"]:
+            return Done("all are Ready")
+        return Needed(_NO_API if facts["silent"] and not previous else names(facts["problems"], 2))
+
+    def apply(self, writer: ClusterWriter, step: Step[AwaitNodesParams], facts: Facts, run: StepContext) -> None:
+        def problems() -> str:
+            nonlocal facts
+            facts = self.probe(writer, step)
+            return names(facts["problems"], 2)
+
+        problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
+        if 0 < len(facts["late"]) < len(step.params.nodes):  # all applications wait for these few
+            without_them = start_command([*step.params.absent, *facts["late"]])
+            raise GoalNotReached(
+                f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
+                remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
+            )
+
+
+class AwaitApplicationsParams(Params, frozen=True):
+    """The applications to wait for."""
+
+    ACTION = "power.applications"
+    ON_NODE = False
+
+    applications: tuple[StagedApplication, ...] | None  # None without a record: all, with their desired replicas
+    nodes: tuple[str, ...]  # the nodes that were started
+
+
+def read_application_states(reader: ClusterReader, params: AwaitApplicationsParams) -> tuple[ApplicationState, ...]:
+    """Compare the applications with their state before the stop."""
+    pods, workloads, known = reader.pods(), reader.workloads(), {node.name for node in reader.nodes()}
+    applications = params.applications
+    if applications is None:
+        applications = order.desired_applications(workloads, known - {*params.nodes})
+    return order.application_states(applications, pods, workloads, known & {*params.nodes})
+
+
+def _first_cause(reader: ClusterReader, short: Sequence[ApplicationState]) -> str:
+    """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
+    lacking = [each for each in short if each.lacks_pods]
+    for each in lacking[:MOST]:
+        if each.workload and (says := why_short(reader, each.workload)):
+            return f"{each.application.name}: {shorten(says, CAUSE)}"
+    causes = find_causes(reader, [pod for each in short for pod in each.unready], ())
+    return f"{causes[0].of}: {shorten(causes[0].says, CAUSE)}" if causes else ""
+
+
+class AwaitApplications:
+    """Wait until each application has as many ready pods as before."""
+
+    params: type[Params] = AwaitApplicationsParams
+
+    def __init__(self, api_probe: ApiProbe) -> None:
+        self._api_probe = api_probe
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        if why := self._api_probe.why(reader):
+            return {"problem": why, "silent": True}
+        short = [each for each in read_application_states(reader, step.params) if not each.is_ready]
+        cause = _first_cause(reader, short)
+        return {"problem": "; ".join(filter(None, [names([*map(str, short)]), cause])), "silent": False}
+
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+        if not facts["problem"]:
+            return Done("all are ready")
+        return Needed(_NO_API if facts["silent"] and not previous else facts["problem"])
+
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+        poll_until_clear(run, lambda: self.probe(writer, step)["problem"], step.timeout_s or math.inf)
+
+
+class AdmitParams(AwaitApplicationsParams, frozen=True):
+    """The applications of one stage."""
+
+    ACTION = "power.admit"
+
+    patience_s: float  # after this time, the next stage starts anyway
+
+
+class Admit(AwaitApplications):
+    """Let the scheduler place the pods of one stage on any node, and wait for them.
+
+    The wait is limited, because the order may be wrong: a database may need an operator of a later stage.
+    Source: core/v1, `ValidatePodUpdate`: tolerations may be added to a pod.
+    """
+
+    params = AdmitParams
+
+    def __init__(self, api_probe: ApiProbe) -> None:
+        super().__init__(api_probe)
+        self._waited: set[str] = set()
+
+    def decide(self, facts: Facts, step: Step[AdmitParams], previous: Previous) -> Decision:
+        if facts["problem"] and step.id in self._waited:
+            return Done(f"not yet ready: {facts['problem']}")
+        return super().decide(facts, step, previous)
+
+    def apply(self, writer: ClusterWriter, step: Step[AdmitParams], facts: Facts, run: StepContext) -> None:
+        applications = step.params.applications or ()
+        run.guard()
+        self._close_other_nodes(writer, step.params.nodes)
+
+        def admit_next() -> str:
+            refusal = self._admit(writer, applications, run.waiting, in_order=True)
+            problem = self.probe(writer, step)["problem"]
+            return f"{problem.partition('; ')[0]}; {refusal}" if problem and refusal else problem
+
+        if problem := poll_until_clear(run, admit_next, step.params.patience_s):
+            self._admit(writer, applications, run.waiting, in_order=False)
+            run.emit("power.late", level="warning", why=problem)
+        self._waited.add(step.id)
+
+    def _close_other_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
+        """Keep the admitted pods off the nodes that were not `started`. Those still count as Ready for a while.
+
+        Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
+        """
+        for node in filter(_is_tainted, writer.nodes()):
+            wanted = STOPPED if node.name in started else LEFT_OUT
+            if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
+                writer.add_taint(node, wanted)
+
+    def _admit(
+        self,
+        writer: ClusterWriter,
+        applications: Sequence[StagedApplication],
+        guard: Callable[[], None],
+        *,
+        in_order: bool,
+    ) -> str:
+        """Add the toleration to the pods that are due. If a pod does not get it, return why; it then starts last."""
+
+        def tolerate(pod: Pod) -> None:
+            objects, path = writer.objects(), pod_path(pod)
+            if found := objects.found(path):
+                added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
+                spec = {"tolerations": [*found["spec"].get("tolerations", ()), added]}
+                objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
+
+        groups = order.group_pods(writer.pods(), writer.workloads())
+        due = [
+            pod
+            for each in applications
+            for pod in order.next_to_admit(groups.get(each.key, ()), ordered=in_order and each.ordered)
+        ]
+        guard()
+        return next((str(outcome.error) for outcome in attempt_all(due, tolerate) if outcome.error), "")
+
+
+class UntaintNodesParams(Params, frozen=True):
+    """All nodes except the skipped ones."""
+
+    ACTION = "power.untaint"
+    ON_NODE = False
+
+    absent: tuple[str, ...] = ()  # these keep their taint, which shows that they are still stopped
+
+
+class UntaintNodes:
+    """Remove the taint, so that any pod can be scheduled again."""
+
+    params = UntaintNodesParams
+
+    def __init__(self, api_probe: ApiProbe) -> None:
+        self._api_probe = api_probe
+
+    def probe(self, reader: ClusterReader, step: Step[UntaintNodesParams]) -> Facts:
+        if self._api_probe.why(reader):
+            return {"tainted": None}
+        return {"tainted": [n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
+
+    def decide(self, facts: Facts, step: Step[UntaintNodesParams], previous: Previous) -> Decision:
+        if facts["tainted"] is None:
+            return Needed(_NO_API, again=True)
+        return Needed(str(STOPPED), again=True) if facts["tainted"] else Done("none is tainted")
+
+    def apply(self, writer: ClusterWriter, step: Step[UntaintNodesParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        # The stop could not release its lock. The next run would otherwise wait for it to expire.
+        lease = (writer.objects().found(_RUN_LOCK) or {}).get("metadata", {})
+        if lease.get("annotations", {}).get(RUN_ANNOTATION, "").startswith(STOP):
+            writer.objects().remove(_RUN_LOCK, lease["uid"])
+        run_all(facts["tainted"] or (), lambda name: writer.remove_taint(writer.node(name), STOPPED))

@@ -1,0 +1,183 @@
+"""`orchestrator cluster stop` and `orchestrator cluster start`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Annotated, Any
+
+import typer
+
+from orchestrator.cli import perform
+from orchestrator.cli.context import application, split
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient, complete_nodes
+from orchestrator.cli.output import say, warn, write_stderr
+from orchestrator.commands.cluster import command as power
+from orchestrator.commands.cluster import order, output
+from orchestrator.commands.cluster import plan as planner
+from orchestrator.commands.cluster.api_steps import AwaitApplicationsParams, UntaintNodesParams, read_application_states
+from orchestrator.engine import runs
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import Refused
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.operations import App, RunOutcome
+
+_APPLICATIONS = "Applications"
+
+SkipNodes = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--skip-node", "--without", metavar="HOST", rich_help_panel=NODES, autocompletion=complete_nodes,
+        help="Leave this host as it is, for example because it is down. Can be repeated.",
+    ),
+]  # fmt: skip
+Via = Annotated[
+    str,
+    typer.Option(
+        "--via", "--node", metavar="[USER@]HOST", rich_help_panel=NODES, show_default="the saved node list",
+        help="If the API is down, find the other hosts through this control plane node.",
+    ),
+]  # fmt: skip
+Timeout = Annotated[
+    str, typer.Option("--timeout", metavar="DURATION", help="The time limit for each step. 0 means no limit.")
+]
+
+
+@command(
+    "orchestrator cluster stop --dry-run",
+    "orchestrator cluster stop --poweroff",
+    "orchestrator cluster stop --stage shop/mysql=databases",
+    ssh=True,
+    changes=True,
+    exits={40: "The etcd backup failed"},
+)
+def stop(
+    poweroff: Annotated[bool, typer.Option("--poweroff", help="Power off the hosts at the end.")] = False,
+    stage: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--stage", metavar="NAMESPACE[/NAME]=STAGE", rich_help_panel=_APPLICATIONS,
+            help=f"Move applications to another stage. In stop order: {', '.join(order.STAGES)}. Can be repeated.",
+        ),
+    ] = None,
+    delete_emptydir_data: Annotated[
+        bool,
+        typer.Option(
+            "--delete-emptydir-data", rich_help_panel=_APPLICATIONS,
+            help="Delete pods with emptyDir volumes too, instead of stopping them in place. Their data is lost.",
+        ),
+    ] = False,
+    snapshot: Annotated[bool, typer.Option("--snapshot/--no-snapshot", help="Back up etcd first.")] = True,
+    to: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO", show_default="your state directory",
+            help="Where to store the snapshot, as for `etcd backup`. Can be repeated.",
+        ),
+    ] = None,
+    recipient: Recipient = None,
+    skip_nodes: SkipNodes = None,
+    via: Via = "",
+    timeout: Timeout = "10m",
+    *,
+    common: Common,
+) -> None:  # fmt: skip
+    """Shut down the whole cluster gracefully.
+
+    After an etcd backup, applications stop before the databases and storage that they use. Workers follow, then control
+    plane nodes, and etcd last. Nothing is scaled down, and PDBs do not apply.
+
+    The cluster stays stopped until you run `orchestrator cluster start`, even if its hosts reboot.
+    """
+    backup = BackupRequest(destinations=tuple(to or ()), recipients=tuple(recipient or ()), reason="pre-stop")
+    options = power.StopOptions(
+        stages=order.parse_stages(split(stage)),
+        delete_emptydir_data=delete_emptydir_data,
+        backup=backup if snapshot else None,
+        poweroff=poweroff,
+        via=via,
+        without=split(skip_nodes),
+        timeout_s=duration(timeout, "--timeout") or None,
+    )
+    app = application(common)
+    request = power.prepare_stop(app, options, say, warn)
+    dry = common.dry_run is not DryRunChoice.NONE
+    outcome = _run(app, planner.stop(request), output.stop_text(request, verbose=dry or common.verbose))
+    more = output.document([(each, None) for each in request.record.applications])
+    if dry:
+        table = f"The cluster would be stopped{perform.suffix(app)}."
+    else:
+        table = output.stopped_text(request, outcome.took_s, to or [str(runs.snapshots())])
+    perform.finish(app, outcome, common.output, "stopped", more=more, table=table)
+
+
+@command(
+    "orchestrator cluster start",
+    "orchestrator cluster start --via root@10.0.0.11",
+    "orchestrator cluster start --skip-node worker-3",
+    ssh=True,
+    changes=True,
+    exits={20: "Refused by a safety check, or the API cannot start: expired certificates or no etcd quorum"},
+)
+def start(
+    skip_nodes: SkipNodes = None,
+    via: Via = "",
+    timeout: Timeout = "10m",
+    stage_timeout: Annotated[
+        str,
+        typer.Option(
+            "--stage-timeout", metavar="DURATION", help="How long to wait for a stage before starting the next."
+        ),
+    ] = "2m",
+    *,
+    common: Common,
+) -> None:
+    """Start a stopped cluster, and wait for its applications.
+
+    Once all hosts are powered on, it starts etcd, the control plane and the workers, then the applications in stages.
+    It finishes when each application has as many ready pods as before the stop.
+
+    It works from any machine, and also after an interrupted stop or a power outage.
+    """
+    timeout_s, stage_s = duration(timeout, "--timeout") or None, duration(stage_timeout, "--stage-timeout")
+    dry = common.dry_run is not DryRunChoice.NONE
+    app = application(common)
+    request = power.prepare_start(app, via, split(skip_nodes), timeout_s, 0.0 if dry else timeout_s, warn)
+    plan = planner.start(replace(request, stage_s=stage_s))
+    outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry or common.verbose))
+    if outcome.exit_code:
+        table = f"The cluster would be started{perform.suffix(app)}."
+        perform.finish(app, outcome, common.output, "started", table=table)
+    if obstacle := request.obstacle:
+        raise Refused(f"the services were started, but the API cannot work: {obstacle.why}", remedy=obstacle.remedy)
+    more, table, _ = result(app, outcome)
+    perform.finish(app, outcome, common.output, "started", more=more, table=table)
+
+
+def _run(app: App, plan: Plan, text: str) -> RunOutcome:
+    """Show the order, and run the plan. A line for each step would hide the order, so only `-o json` lists steps."""
+    return app.perform(plan, on_preview=lambda _: write_stderr(text))
+
+
+def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
+    """Return the result of a start: its extra JSON fields, its text, and the exit code."""
+    waited = next(outcome.plan.steps_of(AwaitApplicationsParams), None)
+    if waited is None or not shown:
+        return {}, "", 0
+    states = read_application_states(app.reader, waited.params)
+    absent = next(outcome.plan.steps_of(UntaintNodesParams)).params.absent
+    text = output.started_text(states, absent, outcome.took_s if outcome.run else None)
+    return output.document([(each.application, each.ready) for each in states]), text, 0
+
+
+def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
+    """Return the result of undoing a stop: its JSON outcome, and its text."""
+    return "as it was found", "" if outcome.exit_code else result(app, outcome)[1]
+
+
+def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume a stop or a start, unless a later run has superseded it."""
+    power.check_not_superseded(app, run)
+    return resume_run(run)

@@ -1,0 +1,289 @@
+"""Decide in which stage each application stops, whether its pods are deleted, and when it is back. Pure.
+
+A pod is deleted only if the forecast expects it back with its data: its controller creates another one, which waits
+for a node. The kubelet then stops the pod as in a drain, and its volumes are detached. All other pods stay in the API
+and on their nodes, and only their containers are stopped. Those need neither the scheduler nor admission to restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.errors import BadUsage
+from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
+from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Workload
+from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
+from orchestrator.maintenance.forecast.replacements import ReplacementForecast, Risk, RiskKind
+from orchestrator.text import names
+
+#: In the order in which they stop.
+STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful", "databases", "storage", "system")
+#: On all nodes from the stop until the start has finished. A taint, so that existing cordons are not affected.
+STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
+#: Replaces `STOPPED` on the nodes that a start skips. The toleration that the start gives to pods does not cover it.
+LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
+#: The reason for pods that stay only because of their stage.
+NEEDED = "needed by others"
+_LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})
+
+
+class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An application as it was before the stop."""
+
+    namespace: str
+    kind: str
+    name: str
+    stage: str
+    ready_on: tuple[str, ...] = ()  # the node of each ready pod
+    stays: str = ""  # why its pods are not deleted; "" if they are
+    ordered: bool = False  # its pods stop from the highest ordinal down, and start from the lowest
+    #: The forecast's explanation, if that is why its pods stay.
+    risk: str = msgspec.field(default="", name="doubt")
+    bound: bool = False  # each of its pods can only run on its current node
+    data_on: tuple[str, ...] = ()  # the nodes with data that a new pod elsewhere would not have
+
+    @property
+    def key(self) -> ApplicationKey:
+        """The key of its pods in `group_pods`."""
+        return ApplicationKey(self.namespace, self.kind, self.name)
+
+    def __str__(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class RunningCluster:
+    """What the order is derived from."""
+
+    nodes: Sequence[Node]
+    pods: Sequence[Pod]  # without those on skipped hosts
+    workloads: Sequence[Workload]
+    forecast: ReplacementForecast  # of all `pods`
+    webhooks: Sequence[Service] = ()  # the Services of admission webhooks
+    #: `namespace/name` of a PVC -> the name of its volume in a node's status.
+    volumes: Mapping[str, str] = field(default_factory=dict)
+
+
+def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[ApplicationKey, list[Pod]]:
+    """Return the pods of each application, except static pods. An operator's StatefulSet is its own application."""
+
+    def listed(workload: Workload) -> bool:
+        owner = workload.controller
+        return owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in LISTED
+
+    owners = Owners(w if listed(w) else replace(w, controller=None) for w in workloads)
+    found: dict[ApplicationKey, list[Pod]] = {}
+    for pod in pods:
+        if not pod.mirror:
+            found.setdefault(owners.identity(pod), []).append(pod)
+    return dict(sorted(found.items()))
+
+
+# ---- the stop -------------------------------------------------------------------------------------------------------
+
+
+def parse_stages(texts: Iterable[str]) -> dict[str, str]:
+    """Parse the values of `--stage`."""
+    chosen = {}
+    for text in texts:
+        what, _, stage = text.strip().lower().partition("=")
+        if not what or stage not in STAGES:
+            raise BadUsage(
+                f'invalid --stage "{text}": must be NAMESPACE=STAGE or NAMESPACE/NAME=STAGE',
+                remedy=f"the stages are {', '.join(STAGES)}; for example, --stage shop/mysql={DATABASES}",
+            )
+        chosen[what] = stage
+    return chosen
+
+
+def stage_applications(
+    cluster: RunningCluster, chosen: Mapping[str, str], *, delete_emptydir_data: bool
+) -> tuple[StagedApplication, ...]:
+    """Return all applications that have pods, in the order in which they stop. `chosen` is `--stage`."""
+    groups = group_pods((pod for pod in cluster.pods if not pod.finished), cluster.workloads)
+    known = {name for key in groups for name in (key.namespace, f"{key.namespace}/{key.name}")}
+    if unknown := sorted(chosen.keys() - known):
+        listing = suggest.orchestrator("cluster stop --dry-run").keeping_options(without=("--stage",))
+        raise BadUsage(
+            f"invalid --stage: no application with pods matches {names(unknown)}",
+            remedy=f"to list the applications: {listing}",
+        )
+    forecast = cluster.forecast.accepting(RiskKind.EMPTY_DIR) if delete_emptydir_data else cluster.forecast
+    risks = forecast.by_pod()
+    with_data = {risk.pod.key for risk in forecast.risks if risk.kind in _LOCAL_DATA}
+    nodes = {node.name: node for node in cluster.nodes}
+    drivers = csi_namespaces(cluster.pods)
+    ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
+    found = []
+    for key, pods in groups.items():
+        stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace)
+        stage = stage or _stage(key, pods, cluster.webhooks, drivers)
+        stays, risk = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, risks, nodes)
+        found.append(
+            StagedApplication(
+                key.namespace,
+                key.kind,
+                key.name,
+                stage,
+                ready_on=tuple(pod.node for pod in pods if _serves(pod)),
+                stays=stays,
+                ordered=key in ordered,
+                risk=risk,
+                bound=all(pod.key in forecast.bound for pod in pods),
+                data_on=tuple(sorted({pod.node for pod in pods if pod.key in with_data})),
+            )
+        )
+    return _behind_those_that_stay(sorted(found, key=lambda application: STAGES.index(application.stage)))
+
+
+def _behind_those_that_stay(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
+    """Keep a namespace's later stages in place if an earlier one stays, because deleted pods stop first."""
+    first: dict[str, StagedApplication] = {}
+    found = []
+    for each in applications:
+        earlier = first.setdefault(each.namespace, each) if each.stays else first.get(each.namespace, each)
+        waits = not each.stays and earlier.stage != each.stage
+        found.append(msgspec.structs.replace(each, stays=f"after {earlier.name}") if waits else each)
+    return tuple(found)
+
+
+def _stage(key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], drivers: Collection[str]) -> str:
+    """Derive the stage of an application. `drivers` are the namespaces of CSI drivers."""
+    if key.namespace in drivers and key.namespace != SYSTEM_NAMESPACE:
+        return STORAGE
+    if any(is_webhook(pod, webhooks) for pod in pods):
+        return SYSTEM
+    if any(pod.claims for pod in pods):
+        return STATEFUL if key.kind in ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod") else DATABASES
+    if any(map(is_system, pods)) or key.kind == "DaemonSet":  # also one of another API group
+        return SYSTEM
+    return DATABASES if key.kind == "StatefulSet" else CLIENTS
+
+
+def _why_pods_stay(pods: Sequence[Pod], risks: Mapping[str, Risk], nodes: Mapping[str, Node]) -> tuple[str, str]:
+    """Return why an application's pods are not deleted, as a summary and in full; "" if they are deleted."""
+    risk = min((risks[pod.key] for pod in pods if pod.key in risks), key=lambda each: each.kind.value, default=None)
+    reasons = (_why_taint_fails(pod, nodes.get(pod.node)) for pod in pods)
+    reason = next(filter(None, reasons), "")
+    # `--delete-emptydir-data` is suggested only if it would help.
+    if risk is None or (reason and risk.kind is RiskKind.EMPTY_DIR):
+        return reason, ""
+    return risk.summary, risk.why
+
+
+def _why_taint_fails(pod: Pod, node: Node | None) -> str:
+    """Return why the pod's replacement would not wait for the start, or might find no node then; otherwise ""."""
+    if of_daemon_set(pod):
+        return "run by a DaemonSet"
+    # The toleration that a start has added is not in the template.
+    tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
+    if pod.pinned or any(toleration.covers(STOPPED) for toleration in tolerations):
+        return "ignores taints"
+    if node is None:
+        return ""
+    repelling = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
+    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in repelling)
+    return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
+
+
+def as_first_found(
+    now: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
+) -> tuple[StagedApplication, ...]:
+    """Return the applications with the ready pods that an earlier stop found, unless they now have more."""
+    found = {application.key: application for application in earlier}
+    return tuple(_as_first_found(each, found.get(each.key, each)) for each in now)
+
+
+def _as_first_found(now: StagedApplication, earlier: StagedApplication) -> StagedApplication:
+    if len(earlier.ready_on) <= len(now.ready_on):
+        return now
+    return msgspec.structs.replace(now, ready_on=earlier.ready_on, bound=earlier.bound)
+
+
+def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
+    """Return which of the remaining pods to delete next."""
+    due = sorted(pods, key=_ordinal)[-1:] if application.ordered else pods
+    return [pod for pod in due if pod.deleting_since is None]
+
+
+def _ordinal(pod: Pod) -> tuple[int, str]:
+    """Sort the pods of a StatefulSet. Their names differ only in a number at the end."""
+    return len(pod.name), pod.name
+
+
+# ---- the start ------------------------------------------------------------------------------------------------------
+
+
+def next_to_admit(pods: Iterable[Pod], *, ordered: bool) -> list[Pod]:
+    """Return the pods that get a toleration of the taint now, so that the scheduler places them."""
+    unready = sorted((pod for pod in pods if not pod.ready and not pod.finished), key=_ordinal)
+    due = [pod for pod in (unready[:1] if ordered else unready) if not pod.node and pod.deleting_since is None]
+    return [pod for pod in due if not any(toleration.covers(STOPPED) for toleration in pod.tolerations)]
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationState:
+    """The state of an application after the start, compared with before the stop."""
+
+    application: StagedApplication
+    ready: int
+    expected: int
+    unready: tuple[Pod, ...]
+    workload: Workload | None = None  # its controller, if that is of a kind that is listed
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether all expected pods are ready."""
+        return self.ready >= self.expected
+
+    @property
+    def lacks_pods(self) -> bool:
+        """Whether some of the expected pods do not exist yet."""
+        return self.ready + len(self.unready) < self.expected
+
+    def __str__(self) -> str:
+        return f"{self.application} {self.ready}/{self.expected}"
+
+
+def application_states(
+    applications: Iterable[StagedApplication],
+    pods: Iterable[Pod],
+    workloads: Sequence[Workload],
+    nodes: Collection[str],
+) -> tuple[ApplicationState, ...]:
+    """Compare applications with their state before the stop. Only pods on the started `nodes` have a current status."""
+    groups = group_pods((p for p in pods if not p.finished and (not p.node or p.node in nodes)), workloads)
+    controllers = {ApplicationKey(w.namespace, w.kind, w.name): w for w in workloads if w.kind != "Job"}
+    found = []
+    for application in applications:
+        own = groups.get(application.key, [])
+        can_move = not application.stays and not application.bound
+        expected = sum(node in nodes or can_move for node in application.ready_on)
+        # An application may have been scaled down or deleted since, and a Job or a pod may have finished. The taint
+        # reduces a DaemonSet's desired number of pods to 0.
+        workload = controllers.get(application.key)
+        most = workload.wanted if workload else None
+        if application.kind != "DaemonSet" or most is None:
+            expected = min(expected, len(own) if most is None else most)
+        unready = tuple(pod for pod in own if not pod.ready)
+        found.append(ApplicationState(application, sum(map(_serves, own)), expected, unready, workload))
+    return tuple(found)
+
+
+def desired_applications(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
+    """Return what a start waits for if no stop was recorded, as after a power outage: all desired replicas."""
+    listed = tuple(workloads)
+    uids = {workload.uid for workload in listed}
+    return tuple(
+        StagedApplication(w.namespace, w.kind, w.name, "", ("",) * (w.wanted - len(absent) * (w.kind == "DaemonSet")))
+        for w in listed
+        if w.wanted and w.kind != "Job" and (w.controller is None or w.controller.uid not in uids)
+    )
+
+
+def _serves(pod: Pod) -> bool:
+    return pod.ready and pod.deleting_since is None

@@ -1,0 +1,127 @@
+"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.commands.cluster.api_steps import start_command
+from orchestrator.commands.cluster.facts import ClusterHost
+from orchestrator.commands.cluster.host_steps import POWEROFF_S
+from orchestrator.commands.cluster.order import NEEDED, STAGES, ApplicationState, StagedApplication
+from orchestrator.commands.cluster.plan import StartRequest, StopRequest
+from orchestrator.maintenance.forecast.replacements import EMPTY_DIR_DATA
+from orchestrator.output.bodies import body, build
+from orchestrator.output.run_result import PowerApplicationShape
+from orchestrator.output.text import columns, count, wrapped
+from orchestrator.text import elapsed, names, without_passwords
+
+#: The number of applications or hosts in a line of a plan. `-v` and dry runs list all of them.
+NAMES = 4
+
+
+def _hosts(hosts: Sequence[ClusterHost], most: int, *, control_plane: bool) -> str:
+    return names([host.name for host in hosts if host.control_plane == control_plane], most)
+
+
+def _numbered(title: str, steps: Sequence[tuple[str, str]], notes: Sequence[str] = ()) -> str:
+    """Return a plan. Each step is an action and its objects; steps without objects are omitted."""
+    rows = [f"{action}: {objects}" for action, objects in steps if objects]
+    lines = [line for number, row in enumerate(rows, start=1) for line in wrapped(f"{number:>3}. {row}", 7)]
+    return "".join(f"{line}\n" for line in (title, *lines, *notes))
+
+
+def stop_text(request: StopRequest, *, verbose: bool) -> str:
+    """Return the order of a stop, and its consequences."""
+    most = sys.maxsize if verbose else NAMES
+    applications = request.record.applications if request.running else ()
+
+    def stage(name: str, *, stays: bool) -> str:
+        own = [each for each in applications if each.stage == name and bool(each.stays) == stays]
+        return names([str(each) if each.stays in ("", NEEDED) else f"{each} ({each.stays})" for each in own], most)
+
+    steps = [
+        ("Back up", "etcd" if request.backup else ""),
+        *((f"Delete pods ({name})", stage(name, stays=False)) for name in STAGES),
+        *((f"Stop in place ({name})", stage(name, stays=True)) for name in STAGES),
+        ("Stop workers", _hosts(request.hosts, most, control_plane=False)),
+        ("Stop the control plane, etcd last", _hosts(request.hosts, most, control_plane=True)),
+        ("Power off", "all hosts" if request.poweroff else ""),
+    ]
+    notes = [line for note in _stop_notes(applications, verbose=verbose) for line in wrapped(note, 4)]
+    return _numbered(f"Stop cluster {request.cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)
+
+
+def _stop_notes(applications: Sequence[StagedApplication], *, verbose: bool) -> Iterator[str]:
+    risks = [f"  {each}: {each.risk}" for each in applications if each.risk]
+    if risks and verbose:
+        yield "Stopped in place, because a deleted pod might not come back intact:"
+        yield from risks
+    if any(each.stays == EMPTY_DIR_DATA for each in applications):
+        yield "Pods with emptyDir data stop after all deleted pods, unless you pass --delete-emptydir-data."
+    if one_off := [str(each) for each in applications if each.kind in ("Job", "Pod")]:
+        yield f"These do not restart if their restartPolicy is Never: {names(one_off)}"
+    yield "Downtime: the API and all applications, until you start the cluster again."
+
+
+def stopped_text(request: StopRequest, took_s: float, destinations: Sequence[str]) -> str:
+    """Return the result of a stop. `destinations` are where its snapshot was stored."""
+    power = f"The hosts power off in {POWEROFF_S}s." if request.poweroff else "You can now power off the hosts."
+    entry = next(host for host in request.hosts if host.control_plane)
+    lines = [f"Stopped cluster {request.cluster_name} in {elapsed(took_s)}. {power}"]
+    if request.backup:
+        lines.append(f"Backup: {', '.join(map(without_passwords, destinations))}")
+    lines.append(f"It stays stopped after a reboot. To start it: {suggest.orchestrator('cluster start')}")
+    lines.append(f"From another machine, add --via {entry.address or entry.name}")
+    return "\n".join(lines)
+
+
+def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> str:
+    """Return the order of a start."""
+    most = sys.maxsize if verbose else NAMES
+    applications = request.record.applications if request.record else ()
+    steps = [
+        ("Start etcd and the control plane", _hosts(request.hosts, most, control_plane=True)),
+        ("Start workers", _hosts(request.hosts, most, control_plane=False)),
+        *(
+            (f"Start applications ({stage})", names([str(each) for each in applications if each.stage == stage], most))
+            for stage in (() if request.obstacle else reversed(STAGES))
+        ),
+        ("Wait for the desired replicas", "" if request.record else "all applications (no stop was recorded)"),
+    ]
+    notes = [f"Skipped: {names(request.absent, most)}"] if request.absent else []
+    return _numbered(f"Start cluster {cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)
+
+
+def started_text(states: Sequence[ApplicationState], absent: Sequence[str], took_s: float | None) -> str:
+    """Return the result of a start. `took_s` is None if there was nothing to start."""
+    rows = [
+        (str(each.application), each.application.stage or "-", str(len(each.application.ready_on)), str(each.ready))
+        for each in states
+    ]
+    fewer = [str(each.application) for each in states if each.ready < len(each.application.ready_on)]
+    done = "The cluster is already running." if took_s is None else f"Started the cluster in {elapsed(took_s)}."
+    lines = [
+        *columns(("APPLICATION", "STAGE", "BEFORE", "READY"), rows),
+        "",
+        f"{done} Fully ready: {len(states) - len(fewer)} of {count(len(states), 'application')}.",
+    ]
+    if fewer:
+        lines += wrapped(f"Finished, scaled down, or on a skipped host: {names(fewer)}", 2)
+    if absent:
+        lines.append(f"Still stopped: {names(absent)}. To start later: {start_command()}")
+    return "\n".join(lines)
+
+
+def document(applications: Sequence[tuple[StagedApplication, int | None]]) -> dict[str, Any]:
+    """Return the extra fields of a result: each application with its ready pods."""
+    shapes = (
+        build(
+            PowerApplicationShape, each,
+            stage=each.stage or None, stays=each.stays or None, ready_before=len(each.ready_on), ready=ready,
+        )
+        for each, ready in applications
+    )  # fmt: skip
+    return {"applications": [body(shape) for shape in shapes]}

@@ -1,0 +1,186 @@
+"""Find the hosts of a cluster and the record of its stop, with or without the API."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.cluster.topology import Topology, check_named, discover
+from orchestrator.commands.cluster.api_steps import start_command
+from orchestrator.commands.cluster.checks import check_not_managed
+from orchestrator.commands.cluster.facts import ClusterHost, HostNotes, StopRecord
+from orchestrator.commands.cluster.host_steps import read_notes
+from orchestrator.engine.events import Event
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachable, Refused
+from orchestrator.kube.model import Node
+from orchestrator.output.bodies import utc
+from orchestrator.text import names
+from orchestrator.transport.locate import destination_of
+
+#: The time between two attempts to reach hosts that are off.
+PAUSE_S = 2.0
+#: A clock may be corrected by this much while its host is off.
+CLOCK_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class PowerSurvey:
+    """The hosts of a cluster. All of them are reachable."""
+
+    nodes: tuple[Node, ...]  # from the API; empty if it is down
+    api_error: ApiError | None  # why the API is unreachable
+    hosts: tuple[ClusterHost, ...]  # without the skipped ones
+    notes: Mapping[str, HostNotes]
+    record: StopRecord | None
+
+
+def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
+    """Query all hosts except `without`, and wait up to `wait_s` for those that are off. `named` is `--via`."""
+    cluster = _discover(app, named)
+    api_error, known = cluster.api_error, cluster.hosts
+    nodes = cluster.nodes if cluster.api_answers else ()
+    if cluster.named:
+        known = {host.name: host for host in cluster.named}
+    elif api_error and not known:
+        api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
+        raise api_error
+    else:
+        _check_without(without, [*known])
+    notes = _wait_for_hosts(app, known, without, wait_s, by_record=bool(api_error))
+    record = _newest_record(app, notes)
+    if api_error and record:
+        hosts = tuple(host for host in record.hosts if host.name not in without)
+    elif api_error and named:
+        raise Refused(
+            f"{named} has no record of a stop, and the API is unreachable: {api_error}",
+            remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
+        )
+    else:
+        hosts = _find_hosts(cluster, without)
+        notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
+    if not any(host.has(API_SERVER) for host in hosts):
+        raise Refused(
+            f"none of these hosts has an API server: {names([host.name for host in hosts]) or 'all are skipped'}",
+            remedy="skip fewer hosts, or list hosts that are not nodes in services.hosts; "
+            f"see `{suggest.orchestrator('help settings')}`",
+        )
+    return PowerSurvey(nodes, api_error, hosts, notes, _newest_record(app, notes))
+
+
+def _wait_for_hosts(
+    app: Connection, known: Mapping[str, Node], without: Sequence[str], wait_s: float | None, *, by_record: bool
+) -> dict[str, HostNotes]:
+    """Return the notes of all hosts. With `by_record`, the hosts are those of the first record that is found."""
+    end = app.clock.now() + (math.inf if wait_s is None else wait_s)
+    notes: dict[str, HostNotes] = {}
+    while True:
+        silent = _ask(app, [host for name, host in known.items() if name not in without], notes)
+        record = _newest_record(app, notes)
+        if record and by_record:
+            recorded = {host.name: host.place for host in record.hosts}
+            _check_without(without, [*known, *(name for name in recorded if name not in known)])
+            known, notes, by_record = recorded, {name: notes[name] for name in recorded if name in notes}, False
+            continue
+        problems = silent | _unfit(notes, record)
+        if not problems:
+            return notes
+        if app.clock.now() >= end:
+            raise _not_there(problems, everyone=notes.keys() <= problems.keys())
+        app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, silent)}))
+        app.clock.sleep(PAUSE_S)
+        notes = {name: each for name, each in notes.items() if name not in problems}
+
+
+def _discover(app: Connection, named: str) -> Topology:
+    """Find the hosts, without waiting for the API of a stopped cluster."""
+    check_named([named] if named else [])
+    _ = app.reader  # without a kubeconfig, nothing says which cluster is meant
+    cluster = discover(app, [named] if named else [], retry=False)
+    if isinstance(cluster.api_error, ApiForbidden):
+        raise cluster.api_error
+    if cluster.api_error:
+        app.session.answered = True  # so that an API server that comes back gets its time to start
+    else:
+        check_not_managed(cluster.nodes)
+    return cluster
+
+
+def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
+    """Add the notes of the hosts that have not responded yet. Return the errors of those that are unreachable."""
+
+    def ask(name: str) -> HostNotes:
+        if not (answer := app.reader.ask_whether_up(name)).alive:  # a query would try for half a minute
+            raise HostUnreachable(answer.text, remedy="")
+        return read_notes(app.reader, name)
+
+    new = [host for host in hosts if host.name not in notes]
+    app.machines.add_nodes(new)
+    silent = {}
+    for outcome in attempt_all([host.name for host in new], ask):
+        if outcome.value:
+            notes[outcome.item] = outcome.value
+        elif isinstance(outcome.error, HostUnreachable):
+            silent[outcome.item] = str(outcome.error)
+        elif outcome.error:
+            raise outcome.error
+    return silent
+
+
+def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecord | None:
+    records = {name: each.record for name, each in notes.items() if each.record}
+    ours = app.session.ca_sha256
+    for name, record in records.items():
+        if ours and record.ca_sha256 not in ("", ours):
+            raise Refused(
+                f"{name} belongs to a different cluster: its CA is not the CA of this context",
+                remedy="check --via, --kubeconfig and --context",
+            )
+    return max(records.values(), key=lambda record: record.at, default=None)
+
+
+def _check_without(without: Sequence[str], known: Sequence[str]) -> None:
+    """Refuse unknown hosts. A host that is not a node may be known only by its address or DNS name."""
+    if unknown := [name for name in without if name not in known and not {".", ":"} & {*name}]:
+        raise BadUsage(
+            f"invalid --skip-node: host {names(unknown)} not found", remedy=f"the hosts are {names(known, 20)}"
+        )
+
+
+def _unfit(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
+    """Return the reachable hosts on which nothing may start yet, with the reason."""
+    found = {name: f"{name} is about to power off" for name, each in notes.items() if each.powers_off}
+    for name, each in notes.items():
+        if record and each.clock < record.at - CLOCK_S:  # certificates would not be valid yet
+            found[name] = f"the clock on {name} shows {utc(each.clock)}, which is before the stop; correct it"
+    return found
+
+
+def _waiting_text(problems: Mapping[str, str], silent: Mapping[str, str]) -> str:
+    off = [f"power on {names(sorted(silent))}"] if silent else []
+    return "; ".join([*off, *(text for name, text in problems.items() if name not in silent)][:3])
+
+
+def _not_there(problems: Mapping[str, str], *, everyone: bool) -> HostUnreachable:
+    message = "\n".join(problems[name] for name in sorted(problems))
+    if everyone:
+        return HostUnreachable(message, remedy=f"power on the hosts, then: {start_command()}")
+    flags = [f"--skip-node {name}" for name in sorted(problems)]
+    return HostUnreachable(message, remedy="fix that, or continue without these hosts", with_flags=flags)
+
+
+def _find_hosts(cluster: Topology, without: Sequence[str]) -> tuple[ClusterHost, ...]:
+    """Ask the hosts what they run. This also finds API server and etcd hosts that are not nodes."""
+    services = cluster.services()
+    left_out = {*without, *(destination_of(host) for host in cluster.other_hosts if host.name in without)}
+    for name, (why, remedy) in services.unreached.items():
+        if name not in left_out:
+            raise HostUnreachable(
+                why, remedy=f"{remedy}\nor continue without this host", with_flags=[f"--skip-node {name}"]
+            )
+    hosts = (ClusterHost.of(services.places[name], host) for name, host in sorted(services.hosts.items()))
+    return tuple(host for host in hosts if host.name not in without)

@@ -1,0 +1,3 @@
+# $1 units
+. ./commands/cluster/units.sh
+for unit in $given; do let_go "$unit" || exit; done

@@ -1,0 +1,29 @@
+"""`cordon`."""
+
+from __future__ import annotations
+
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.drain_flags import Reason
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Common
+from orchestrator.maintenance.drain import plan as planners
+
+
+@command(
+    "orchestrator cordon node-1 --reason 'disk is failing'",
+    "orchestrator cordon -l zone=a --skip-node node-3",
+    changes=True,
+)
+def cordon(
+    selection: NodeSelection,
+    reason: Reason = "",
+    *,
+    common: Common,
+) -> None:
+    """Mark nodes unschedulable, and record who did it and why. Running pods are not affected."""
+    selection.check()
+    app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
+    names = selection.resolve(app)
+    perform.carry_out(app, planners.cordon(names, owner=app.owner, reason=reason), common.output, "cordoned")

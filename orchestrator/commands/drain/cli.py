@@ -1,0 +1,170 @@
+"""`drain`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator.accepting import accepted_names
+from orchestrator.cli import perform, run_metrics
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.drain_flags import (
+    Despite,
+    EmptyDir,
+    EvictionRequests,
+    EvictLast,
+    Force,
+    Grace,
+    MaxUnavailable,
+    MoveFirstOf,
+    MoveFirstOption,
+    Reason,
+    ReplacementTimeout,
+    WaitForJobs,
+    accepted_risks,
+    drain_option,
+    exceptions,
+    jobs_wait_s,
+    last_groups,
+    node_conditions,
+)
+from orchestrator.cli.metrics_file import MetricsFile
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Accept, Common, Quiet
+from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.eviction_requests import RequestMode
+from orchestrator.maintenance.eviction.params import AT_RISK, DrainParams, MoveFirst
+from orchestrator.maintenance.eviction.waves import parse_size, waves
+from orchestrator.operations import App
+
+_ADVANCED = "Advanced"
+
+IgnoreDaemonSets = Annotated[
+    bool, typer.Option("--ignore-daemonsets", help="Leave DaemonSet pods running. Without this, they block the drain.")
+]
+Timeout = Annotated[
+    str,
+    typer.Option(
+        "--timeout", "--drain-timeout", metavar="DURATION",
+        help="Time limit for each node, such as 5m; 0 means no limit. --drain-timeout is a synonym.",
+    ),
+]  # fmt: skip
+PodSelector = Annotated[
+    str, drain_option("--pod-selector", metavar="LABELS", help="Evict only pods with these labels.")
+]
+DisableEviction = Annotated[
+    bool,
+    typer.Option(
+        "--disable-eviction",
+        rich_help_panel=_ADVANCED,
+        help="Delete pods instead of evicting them. This bypasses PDBs.",
+    ),
+]
+SkipWait = Annotated[
+    int,
+    typer.Option(
+        "--skip-wait-for-delete-timeout", metavar="SECONDS", min=0, rich_help_panel=_ADVANCED,
+        help="Stop waiting for pods whose grace period ended this long ago. 0 waits for all pods.",
+    ),
+]  # fmt: skip
+ChunkSize = Annotated[
+    int,
+    typer.Option(
+        "--chunk-size", metavar="N", min=0, rich_help_panel=_ADVANCED,
+        help="Page size for list requests; 0 turns off paging.",
+    ),
+]  # fmt: skip
+Parallel = Annotated[
+    int,
+    typer.Option(
+        "--parallel", metavar="N", min=1, max=128, rich_help_panel=_ADVANCED,
+        help="Number of concurrent evictions. More than 16 gains little, and slows down other clients.",
+    ),
+]  # fmt: skip
+
+
+@command(
+    "orchestrator drain node-1 --ignore-daemonsets --dry-run",
+    "orchestrator drain node-1 --ignore-daemonsets --timeout 10m",
+    "orchestrator drain -l zone=a --ignore-daemonsets --max-unavailable 2",
+    "orchestrator drain node-1 --ignore-daemonsets --wait-for-jobs 2h",
+    changes=True,
+    window=True,
+    exits={
+        20: "A pod or workload blocks the drain, or an eviction was denied",
+        30: "Timed out, or a replacement pod failed; the run can be resumed",
+    },
+)
+def drain(
+    selection: NodeSelection,
+    force: Force = False,
+    ignore_daemonsets: IgnoreDaemonSets = False,
+    delete_emptydir_data: EmptyDir = False,
+    grace_period: Grace = -1,
+    timeout: Timeout = "0",
+    pod_selector: PodSelector = "",
+    disable_eviction: DisableEviction = False,
+    skip_wait_for_delete_timeout: SkipWait = 0,
+    replacement_timeout: ReplacementTimeout = "5m",
+    move_first: MoveFirstOption = MoveFirst.AUTO,
+    move_first_of: MoveFirstOf = None,
+    wait_for_jobs: WaitForJobs = "0",
+    evict_last: EvictLast = None,
+    eviction_requests: EvictionRequests = RequestMode.OFF,
+    accept: Accept = None,
+    despite: Despite = None,
+    max_unavailable: MaxUnavailable = "1",
+    chunk_size: ChunkSize = 500,
+    parallel: Parallel = 16,
+    reason: Reason = "",
+    metrics_file: MetricsFile = None,
+    quiet: Quiet = False,
+    *,
+    common: Common,
+) -> None:
+    """Cordon nodes and safely evict their pods, one node at a time by default.
+
+    PodDisruptionBudgets (PDBs) are respected. If evicting a Deployment's pod would cause downtime, its replacement is
+    started first.
+
+    If anything would block the drain or lose data, all reasons are listed and nothing is changed. To drain such a
+    workload anyway, pass --accept ApplicationsAtRisk=NAMESPACE/NAME. If a drain fails, its node stays cordoned, and
+    you can resume or undo the run.
+    """
+    selection.check()
+    accepted_names(accept, (), limited=[AT_RISK])
+    parse_selector("--pod-selector", pod_selector)
+    if pod_selector and move_first is MoveFirst.ALWAYS:
+        raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")
+    timeout_s = duration(timeout, "--timeout")
+    replacement_timeout_s = duration(replacement_timeout, "--replacement-timeout")
+    size = parse_size(max_unavailable)
+    metadata = run_metrics.begin(metrics_file, common, command="drain")
+    app: App = application(common, quiet=quiet, chunk_size=chunk_size, patience_s=min(60.0, timeout_s or 60.0))
+    flags = DrainParams(
+        force=force,
+        ignore_daemonsets=ignore_daemonsets,
+        delete_emptydir_data=delete_emptydir_data,
+        grace_period_s=grace_period if grace_period >= 0 else None,
+        pod_selector=pod_selector,
+        disable_eviction=disable_eviction,
+        skip_wait_for_delete_timeout_s=skip_wait_for_delete_timeout,
+        replacement_timeout_s=replacement_timeout_s,
+        parallel=parallel,
+        node_conditions=node_conditions(),
+        move_first=move_first.value,
+        move_first_of=exceptions(move_first_of),
+        wait_for_jobs_s=jobs_wait_s(wait_for_jobs),
+        evict_last=last_groups(evict_last),
+        eviction_requests=eviction_requests is RequestMode.AUTO,
+        despite=accepted_risks(accept, despite),
+    )
+    names = selection.resolve(app)
+    groups = waves(names, size, app.reader.pods() if size.of(len(names)) > 1 else ())
+    plan = planners.drain(names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups)
+    perform.carry_out(app, plan, common.output, "drained", metadata=metadata)

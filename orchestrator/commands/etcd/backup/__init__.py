@@ -1,0 +1,1 @@
+"""`etcd backup`, `list`, `verify`, `pin` and `prune`."""

@@ -1,0 +1,291 @@
+"""`etcd backup`, `list`, `verify`, `prune` and `pin`."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+from typing import Annotated, Any
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import (
+    PATIENCE_S,
+    Common,
+    DryRunChoice,
+    From,
+    Identity,
+    Keep,
+    MetricsFile,
+    Quiet,
+    Recipient,
+    Snapshot,
+    Trailer,
+)
+from orchestrator.cli.output import discard, say, show
+from orchestrator.commands.etcd.backup import monitoring
+from orchestrator.commands.etcd.backup import output as report
+from orchestrator.commands.etcd.contents import output as snapshots
+from orchestrator.engine import runs
+from orchestrator.engine.stopping import interrupted_by_sigterm
+from orchestrator.errors import BackupError, OrchestratorError
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.backups.repository import Repository, open_verified
+from orchestrator.maintenance.backups.repository import verify as verify_copies
+from orchestrator.maintenance.snapshots import contents
+from orchestrator.maintenance.storage import retention
+from orchestrator.text import elapsed
+
+#: The exit code of `BackupError`.
+_FAILED = BackupError.exit_code
+_STORAGE = "Storage"
+
+To = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO", show_default="your state directory",
+        help="Where to store the snapshot: DIR or FILE.db on this machine, NODE:/DIR, NODE:/FILE.db, sftp://HOST/DIR, "
+        "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Can be repeated.",
+    ),
+]  # fmt: skip
+RecoverySet = Annotated[
+    bool,
+    typer.Option(
+        "--recovery-set/--no-recovery-set", envvar="ORCHESTRATOR_BACKUP_RECOVERY_SET", rich_help_panel=_STORAGE,
+        help="With --recipient, also store the cluster's certificates, keys and configuration.",
+    ),
+]  # fmt: skip
+Compress = Annotated[
+    bool,
+    typer.Option(
+        "--compress/--no-compress", envvar="ORCHESTRATOR_BACKUP_COMPRESS", rich_help_panel=_STORAGE,
+        help="Compress the snapshot with zstd.",
+    ),
+]  # fmt: skip
+
+
+@command(
+    "orchestrator etcd backup",
+    "orchestrator etcd backup --to cp-1:/opt/snapshot.db",
+    "orchestrator etcd backup --to s3://backups/prod --keep daily=7,weekly=4",
+    "orchestrator etcd backup --recipient @recipients.txt --drill",
+    ssh=True,
+    changes=True,
+    exits={_FAILED: "The snapshot is invalid or incomplete, or a destination failed"},
+)
+def backup(
+    to: To = None,
+    recipient: Recipient = None,
+    keep: Keep = "",
+    node: Annotated[
+        str,
+        typer.Option(
+            "--via", "--node", metavar="HOST", show_default="a healthy follower",
+            help="Take the snapshot from the etcd member on this host.",
+        ),
+    ] = "",
+    recovery_set: RecoverySet = True,
+    compress: Compress = True,
+    pin: Annotated[
+        str,
+        typer.Option("--pin", metavar="REASON", rich_help_panel=_STORAGE, help="Protect the snapshot from --keep."),
+    ] = "",
+    drill: Annotated[
+        bool, typer.Option("--drill", help="Test the snapshot by restoring it into a temporary etcd on the node.")
+    ] = False,
+    scheduled: Annotated[
+        bool,
+        typer.Option("--scheduled", help="Mark the backup as scheduled, and clean up after failed scheduled ones."),
+    ] = False,
+    metrics_file: MetricsFile = None,
+    quiet: Quiet = False,
+    *,
+    common: Common,
+) -> None:  # fmt: skip
+    """Take a snapshot of etcd, verify it, and store it at each destination.
+
+    A destination that ends in .db gets one plain file that etcdutl can restore. Other destinations get a compressed
+    snapshot, which is encrypted if you pass --recipient.
+    """
+    app = application(common, quiet=quiet)
+    urls = backups.destinations(to or ())
+    wanted = BackupRequest(
+        destinations=urls,
+        recipients=tuple(recipient or ()),
+        node=node.removeprefix("node/"),
+        reason="scheduled" if scheduled else "manual",
+        level=3 if compress else None,
+        recovery=recovery_set,
+        keep=keep,
+        pin=pin,
+        drill=drill,
+    )
+    attempt = None
+    if metrics_file and common.dry_run is DryRunChoice.NONE:
+        attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
+    try:
+        with interrupted_by_sigterm():  # so that the metrics record the failure
+            plan = backups.prepare(app, wanted, discard if quiet else say)
+            attempt = attempt and replace(attempt, node=plan.nodes()[0])
+            outcome = perform.run_plan(app, plan, metadata={runs.METRICS: str(attempt.path)} if attempt else {})
+    except (OrchestratorError, KeyboardInterrupt) as err:
+        if attempt:
+            monitoring.write_failure(app, attempt, err)
+        raise
+    if outcome.exit_code or not outcome.run:
+        summary = f"Would back up etcd from {plan.nodes()[0]} to {', '.join(urls)}{perform.suffix(app)}."
+        perform.finish(app, outcome, common.output, "backed up", table=summary if outcome.exit_code else "")
+        return
+    result = backups.result_of_run(app, urls, outcome.run, plan.nodes()[0])
+    if attempt:
+        monitoring.write_metrics(app, attempt, outcome.run)
+    if not quiet or not common.output.for_people:
+        document = report.list_document(result.catalogues, (), app.clock.wall())
+        show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
+
+
+@command(
+    "orchestrator etcd list",
+    "orchestrator etcd list --from cp-1:/opt -o wide",
+    "orchestrator etcd list --from s3://backups/prod --max-age 26h",
+    ssh=True,
+    exits={_FAILED: "A destination is unreadable, or no snapshot is newer than --max-age"},
+)
+def listing(
+    source: From = None,
+    max_age: Annotated[
+        str,
+        typer.Option("--max-age", metavar="DURATION", help="Exit with 40 if no complete snapshot is newer than this."),
+    ] = "",
+    cluster: Annotated[
+        str, typer.Option("--cluster", metavar="NAME", help="List only the snapshots of this cluster.")
+    ] = "",
+    *,
+    common: Common,
+) -> None:
+    """List the snapshots at all destinations, newest first, and report missing or truncated files."""
+    age_s = duration(max_age, "--max-age") if max_age else None
+    repository = _repository(source, common)
+    catalogues, failed = repository.catalogues(cluster)
+    now = repository.now()
+    errors = tuple((url, str(err)) for url, err in failed)
+    document = report.list_document(catalogues, errors, now)
+    show(common.output, document, report.format_list(catalogues, errors, now, wide=common.wide))
+    if age_s is not None and (why := monitoring.age_problem(catalogues, age_s, now)):
+        raise BackupError(
+            why,
+            remedy=f"take a snapshot: {suggest.orchestrator('etcd backup', *_as_destinations(source))}\n"
+            f"look for failed backups: {suggest.orchestrator('runs')}",
+        )
+    if failed:
+        raise failed[0][1]
+
+
+def _as_destinations(sources: list[str] | None) -> list[str]:
+    return [word for source in sources or () for word in ("--to", source)]
+
+
+@command(
+    "orchestrator etcd verify last",
+    "orchestrator etcd verify cp-1:/opt/snapshot.db --deep",
+    "orchestrator etcd verify last --from s3://backups/prod -i key.txt",
+    ssh=True,
+    exits={_FAILED: "A copy is damaged, or a destination is unreadable"},
+)
+def verify(
+    snapshot: Snapshot,
+    source: From = None,
+    identity: Identity = None,
+    trailer: Trailer = True,
+    deep: Annotated[bool, typer.Option("--deep", help="Also show the contents by kind.")] = False,
+    *,
+    common: Common,
+) -> None:
+    """Verify a snapshot's checksum, and read every page and key in it.
+
+    The command checks the copy and the recovery set at every destination. It also accepts snapshots from other tools.
+    """
+    repository = _repository(source, common, identities=identity or (), trailer=trailer)
+    if deep:
+        with open_verified(repository, snapshot) as verified:
+            counted = contents.count_objects(verified.path, trailer=verified.trailer)
+        found = snapshots.contents_document(verified.where, verified.snapshot, counted)
+        show(common.output, found, snapshots.format_contents(found, wide=common.wide))
+        return
+    result = verify_copies(repository, snapshot)
+    for url, err in result.unrecorded:
+        say(f"{url}: the copy is intact, but its record could not be updated: {err}")
+    document = report.verified_document(result.first_intact.where, result.first_intact.snapshot, result.copies)
+    show(common.output, document, report.format_verified(document))
+    if result.failures:
+        raise result.failures[0]
+
+
+@command(
+    "orchestrator etcd prune --keep daily=7,weekly=4 --dry-run",
+    "orchestrator etcd prune --keep last=10 --from s3://backups/prod",
+    ssh=True,
+    exits={_FAILED: "A destination could not be read or written"},
+)
+def prune(
+    keep: Annotated[
+        str,
+        typer.Option(
+            "--keep", metavar="POLICY", envvar="ORCHESTRATOR_BACKUP_KEEP",
+            help="Retention policy. Rules: last, hourly, daily, weekly, monthly, yearly, min, max-age, max-size.",
+        ),
+    ],
+    source: From = None,
+    dry_run: Annotated[
+        DryRunChoice,
+        typer.Option("--dry-run", metavar="[=server]", show_default=False, help="Only show what would be deleted."),
+    ] = DryRunChoice.NONE,
+    *,
+    common: Common,
+) -> None:  # fmt: skip
+    """Delete the snapshots that a retention policy does not keep.
+
+    Pinned snapshots and each cluster's last good snapshot are never deleted.
+    """
+    policy = retention.parse(keep)
+    repository = _repository(source, common)
+    now, dry = repository.now(), dry_run is not DryRunChoice.NONE
+    results = backups.prune(repository, policy, now, dry_run=dry)
+    text = "\n\n".join(
+        report.format_pruned(url, decisions, now, dry_run=dry, wide=common.wide) for url, decisions in results
+    )
+    show(common.output, report.pruned_document(results, dry_run=dry), text)
+
+
+@command(
+    "orchestrator etcd pin last --reason 'before the migration'",
+    "orchestrator etcd pin prod-20261218T015824Z --reason ''",
+    output=False,
+    ssh=True,
+    exits={_FAILED: "A destination could not be read or written"},
+)
+def pin(
+    snapshot: Annotated[str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix of one, or `last`.")],
+    reason: Annotated[
+        str,
+        typer.Option(
+            "--reason", metavar="TEXT", help='Why to keep the snapshot. Pass "" to unpin it.', show_default=False
+        ),
+    ],
+    source: From = None,
+    *,
+    common: Common,
+) -> None:
+    """Protect a snapshot from retention policies, at every destination that has it."""
+    name, urls = backups.pin(_repository(source, common), snapshot, reason)
+    for url in urls:
+        sys.stdout.write(f"{name} is {'pinned' if reason else 'no longer pinned'} at {url}\n")
+
+
+def _repository(source: list[str] | None, common: Common, **reading: Any) -> Repository:
+    return Repository(application(common, patience_s=PATIENCE_S), source or (), **reading)

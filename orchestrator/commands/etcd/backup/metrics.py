@@ -1,0 +1,140 @@
+"""The backup metrics file, for node_exporter's textfile collector. `output.prometheus` has the format."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from orchestrator.maintenance.storage.destinations.base import atomic_path
+from orchestrator.output import prometheus
+from orchestrator.output.prometheus import escaped, gauge
+
+PREFIX = "orchestrator_etcd_backup_"
+#: Metric, field of `Metrics`, help.
+OF_CLUSTER = (
+    ("last_success_timestamp_seconds", "success_at", "Time of the last successful backup."),
+    ("last_attempt_timestamp_seconds", "attempt_at", "Time of the last backup attempt."),
+    ("last_attempt_success", "attempt_ok", "1 if the last attempt succeeded."),
+    ("size_bytes", "size_bytes", "Size of the last good snapshot."),
+    ("stored_size_bytes", "stored_size_bytes", "Stored size of the last good snapshot."),
+    ("duration_seconds", "duration_s", "Duration of the last successful backup."),
+    ("revision", "revision", "etcd revision of the last good snapshot."),
+    ("verified", "verified", "1 if the last good snapshot was verified."),
+    ("keys", "keys", "Live keys in the last good snapshot."),
+    ("drill_timestamp_seconds", "drill_at", "Time of the last drill (test restore)."),
+    ("drill_success", "drill_ok", "1 if the last drill succeeded."),
+)
+#: Metric, field of `CopyMetrics`, help.
+OF_DESTINATION = (
+    ("destination_success", "ok", "1 if the last copy to the destination succeeded."),
+    ("destination_last_success_timestamp_seconds", "success_at", "When a copy last reached the destination."),
+)
+#: Metrics of the last good snapshot, which a new success replaces as a group.
+_SNAPSHOT = ("size_bytes", "stored_size_bytes", "duration_seconds", "revision", "verified", "keys")
+_SUCCESS = re.compile(rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="((?:[^"\\\n]|\\.)*)"\}} ', re.MULTILINE)
+
+
+class CopyMetrics(msgspec.Struct, frozen=True, kw_only=True):
+    destination: str  # a directory or a URL. Credentials in it are not written
+    ok: bool | None = None  # the last copy succeeded; None if none was tried
+    success_at: float | None = None  # when a copy last succeeded, in seconds since the epoch; None if that is not known
+
+
+class Metrics(msgspec.Struct, frozen=True, kw_only=True):
+    """The backups of a cluster. None is not written; in an update it means "unchanged"."""
+
+    cluster: str
+    attempt_at: float | None = None  # `OF_CLUSTER` says what each field means
+    attempt_ok: bool | None = None
+    success_at: float | None = None
+    size_bytes: int | None = None
+    stored_size_bytes: int | None = None
+    duration_s: float | None = None
+    revision: int | None = None
+    verified: bool | None = None
+    keys: int | None = None
+    drill_at: float | None = None
+    drill_ok: bool | None = None
+    copies: tuple[CopyMetrics, ...] = ()
+
+
+def label(destination: str) -> str:
+    """Remove possible secrets from a destination: a URL's user, password, query and fragment, or an scp-style user.
+
+    A password may contain `/`, `?` or `@`. Then everything before the last `@` is removed, even a part of the path.
+    """
+    scheme, separator, rest = destination.partition("://")
+    if not separator:
+        head, slash, tail = destination.partition("/")
+        return head.rpartition("@")[2] + slash + tail
+    authority = re.split(r"[/?#]", rest, maxsplit=1)[0]
+    shown = rest if ":" in authority else authority
+    shown = shown.rpartition("@")[2] + rest[len(shown) :]
+    return scheme.rpartition("@")[2] + separator + re.split(r"[?#]", shown, maxsplit=1)[0]
+
+
+def render(backups: Metrics) -> str:
+    """Return the metrics of a cluster as text; "" if nothing is known.
+
+    Destinations with the same label are written as one, with the worst result: node_exporter refuses a file with
+    duplicate series.
+    """
+    cluster = {"cluster": backups.cluster}
+    copies = [(cluster | {"destination": copy.destination}, copy) for copy in _by_label(backups.copies)]
+    gauges = [gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in OF_CLUSTER]
+    for name, field, text in OF_DESTINATION:
+        gauges.append(gauge(PREFIX + name, text, [(labels, getattr(copy, field)) for labels, copy in copies]))
+    return "".join(gauges)
+
+
+def _by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
+    by_label: dict[str, list[CopyMetrics]] = {}
+    for copy in copies:
+        by_label.setdefault(label(copy.destination), []).append(copy)
+    for name, same in sorted(by_label.items()):
+        oks = [copy.ok for copy in same if copy.ok is not None]
+        times = [copy.success_at for copy in same if copy.success_at is not None]
+        success_at = min(times) if len(times) == len(same) else None
+        yield CopyMetrics(destination=name, ok=all(oks) if oks else None, success_at=success_at)
+
+
+# ---- read and update the file -----------------------------------------------------------------------------------
+
+
+def clusters_with_success(text: str) -> tuple[str, ...]:
+    """Return the clusters for which the file records a successful backup."""
+    return tuple(
+        re.sub(r'\\(["\\n])', lambda escape: "\n" if escape[1] == "n" else escape[1], name)
+        for name in _SUCCESS.findall(text)
+    )
+
+
+def merge(previous: str, new: Metrics) -> str:
+    """Update the text of the file.
+
+    A failed attempt keeps the last success and its snapshot's metrics. A success replaces all snapshot metrics, even
+    those that are unknown for the new one. Other clusters are kept, and so are destinations that are missing from
+    `new`, so that a forgotten destination triggers an age alert. To drop them, delete the file.
+    """
+    of_snapshot = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT]
+    return prometheus.merge(previous, render(new), without=of_snapshot if new.attempt_ok else ())
+
+
+def update(path: Path, new: Metrics) -> None:
+    """Merge `new` into the file at `path`. A file that cannot be read is replaced."""
+    try:
+        previous = path.read_bytes().decode(errors="replace")
+    except OSError:
+        previous = ""
+    write(path, merge(previous, new))
+
+
+def write(path: Path, text: str) -> None:
+    """Replace the file at `path` atomically, and make it world-readable."""
+    # The temporary file does not end in `.prom`, so that node_exporter does not read it.
+    with atomic_path(path) as part:
+        part.write_bytes(text.encode())
+        part.chmod(0o644)

@@ -1,0 +1,120 @@
+"""Monitor backups: write the metrics file, and check the age of the newest snapshot."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.etcd.backup import metrics
+from orchestrator.engine import journal, runs
+from orchestrator.errors import ApiError, BackupError, HostError, OrchestratorError, StoreError
+from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups.plan import KIND
+from orchestrator.maintenance.backups.steps import CheckCompleteParams, StoreParams, known_problem
+from orchestrator.maintenance.storage.catalogue import Catalogue
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.maintenance.storage.retention import format_age
+from orchestrator.text import elapsed
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """A backup with a metrics file."""
+
+    path: Path
+    destinations: tuple[str, ...]
+    began: float  # seconds since the epoch
+    node: str = ""  # the node whose member is read; "" if none was chosen yet
+
+
+def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
+    """Resume a run with `resume_run`. If it is a backup that was started with a metrics file, write the result there.
+
+    If the run cannot be resumed at all, the file stays as it is.
+    """
+    journalled = journal.read(runs.directory(runs.resolve(name)))
+    plan, path = journalled.plan, journalled.meta.get(runs.METRICS)
+    if plan.kind != KIND or journalled.ended or not path:
+        return resume_run(journalled.run)
+    urls = next(plan.steps_of(StoreParams)).params.destinations
+    attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
+    try:
+        outcome = resume_run(journalled.run)
+    except OrchestratorError as err:
+        if err.run:
+            write_failure(app, attempt, err)
+        raise
+    # Resuming the run does not fix an incomplete recovery set or a failed drill.
+    incomplete = any(known_problem(step, journalled.previous) for step in plan.steps_of(CheckCompleteParams))
+    write_metrics(app, attempt, journalled.run, failed=incomplete)
+    return outcome
+
+
+def write_failure(app: Connection, attempt: Attempt, err: BaseException) -> None:
+    """Like `write_metrics`, for a backup that failed with `err`. If writing fails too, `err` gets a note."""
+    try:
+        write_metrics(app, attempt, err.run if isinstance(err, OrchestratorError) else "", failed=True)
+    except StoreError as also:
+        err.add_note(str(also))
+
+
+def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool = False) -> None:
+    """Write the result of a backup into its metrics file, based on what the destinations contain."""
+    stored: dict[str, Record] = {}
+    for url in attempt.destinations if run else ():
+        with contextlib.suppress(BackupError, HostError, ApiError):
+            stored[url] = backups.result_of_run(app, [url], run, attempt.node).record
+    whole = len(stored) == len(attempt.destinations) > 0
+    now = app.clock.wall()
+    record = next(iter(stored.values()), None)
+    snapshot: dict[str, Any] = {}
+    if record and whole:
+        snapshot = {
+            "success_at": record.at,
+            "size_bytes": record.size_bytes,
+            "stored_size_bytes": record.data.size_bytes,
+            "duration_s": now - attempt.began,
+            "revision": record.revision,
+            "verified": True,
+            "keys": record.keys,
+        }
+    if record and record.drill:
+        snapshot |= {"drill_at": record.drill.at, "drill_ok": record.drill.ok}
+    new = metrics.Metrics(
+        cluster=record.cluster if record else _cluster_of(attempt.path, app),
+        attempt_at=now,
+        attempt_ok=whole and not failed,
+        copies=tuple(
+            metrics.CopyMetrics(destination=url, ok=url in stored, success_at=stored[url].at if url in stored else None)
+            for url in attempt.destinations
+        ),
+        **snapshot,
+    )
+    metrics.update(attempt.path, new)
+
+
+def _cluster_of(path: Path, app: Connection) -> str:
+    """Return the name of a cluster whose backup failed: the only one in the file with a success, or the context."""
+    try:
+        succeeded = metrics.clusters_with_success(path.read_text(errors="replace"))
+    except OSError:
+        succeeded = ()
+    return succeeded[0] if len(succeeded) == 1 else app.settings.context or "unknown"
+
+
+def age_problem(catalogues: Sequence[Catalogue], age_s: float, now: float) -> str:
+    """Return "" if a complete snapshot is newer than `age_s`, or else the problem."""
+    # A time in the future comes from a wrong clock, and says nothing about the age.
+    times = (s.record.at for c in catalogues for s in c.snapshots if not s.wrong)
+    newest = max((at for at in times if at <= now), default=None)
+    if newest is None:
+        return "no complete snapshot found"
+    if now - newest <= age_s:
+        return ""
+    return f"the newest snapshot is {elapsed(now - newest)} old, but --max-age is {format_age(age_s)}"

@@ -1,0 +1,340 @@
+"""The results of the snapshot commands, as documents and as text."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from orchestrator import suggest
+from orchestrator.cluster.stores import StoreEntry
+from orchestrator.commands.etcd.contents.output import compaction
+from orchestrator.maintenance.backups.repository import Copy, default_directory
+from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.storage.destinations.url import subdirectory
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.maintenance.storage.retention import RetentionResult
+from orchestrator.maintenance.storage.schema import UnreadableShape
+from orchestrator.output.bodies import build, iso
+from orchestrator.output.schema import Document, Shape
+from orchestrator.output.text import ago, bullets, columns, count
+from orchestrator.text import size
+
+#: The number of characters of a CA's checksum in the table.
+_CA = 8
+#: The number of prefixes in the table.
+_PREFIXES = 12
+
+
+# ---- backup and list --------------------------------------------------------------------------------------------
+
+
+class PlaceShape(Shape):
+    """A destination that has a snapshot."""
+
+    url: str  # The destination.
+    #: How the files differ from the record: one is missing or has the wrong size. Empty if they do not. Only `etcd
+    #: verify` reads the contents.
+    wrong: str
+    verified: str  # When the copy was last read completely.
+
+
+class DrillShape(Shape):
+    """The last test restore of a snapshot."""
+
+    at: str  # When it ran.
+    ok: bool  # Whether it succeeded.
+    where: str  # The machine on which it ran.
+    text: str  # A summary of the result.
+
+
+class SnapshotShape(Shape):
+    """A snapshot of etcd."""
+
+    #: Cluster, time and revision. The files have this name, except at a `FILE.db` destination.
+    name: str
+    at: str  # When it was taken.
+    reason: str  # `manual`, `scheduled`, `pre-upgrade`, `pre-restore`, `pre-replace` or `pre-stop`.
+    run: str | None  # The run that took it.
+    cluster: str  # The name of the cluster in kubeadm's configuration.
+    authority: str  # SHA-256 of the cluster's CA certificate. It distinguishes clusters with the same name.
+    node: str  # The node on which it was taken.
+    etcd_version: str  # The version of the etcd member.
+    kubernetes_version: str  # The version of the API server on the node.
+    revision: int  # The etcd revision.
+    keys: int  # The number of live keys.
+    size_bytes: int  # The size of the snapshot, neither compressed nor encrypted.
+    stored_size_bytes: int  # The size of the stored file.
+    sha256: str  # The checksum of the snapshot, neither compressed nor encrypted.
+    encrypted: bool  # Whether an identity is needed to read it.
+    recovery_set: bool  # Whether the recovery set, which new machines need, is stored with it.
+    members: list[str]  # The names of the etcd members at that time.
+    pin: str  # Why it is pinned. Empty if it is not pinned.
+    verified: str  # When a copy was last read completely, by the backup or by `etcd verify`.
+    drill: DrillShape | None  # The last test restore. Null without one.
+    places: list[PlaceShape]  # The destinations that have it.
+
+
+class UnrecordedShape(Shape):
+    """A snapshot from another tool."""
+
+    file: str  # The file name, which commands accept as a snapshot.
+    where: str  # The destination.
+    size_bytes: int  # The size of the file.
+    modified: str  # When the file was written.
+
+
+class SnapshotList(Document):
+    """The result of `etcd list`, and of `etcd backup` for the new snapshot."""
+
+    read_at: str  # When the destinations were read.
+    snapshots: list[SnapshotShape]  # Newest first. A snapshot at several destinations is listed once.
+    unreadable: list[UnreadableShape]  # Destinations and records that could not be read.
+    strays: list[str]  # Data files that belong to no record, with their destination.
+    unrecorded: list[UnrecordedShape]  # Snapshots from other tools, newest first at each destination.
+
+
+def format_backup(record: Record, copies: Sequence[StoredSnapshot], took: str) -> str:
+    """Describe a new snapshot, ending with its files and the command that restores it."""
+    kind = "encrypted" if record.encrypted else "not encrypted"
+    more = ", with a recovery set" if record.recovery else ""
+    lines = [
+        f"Backed up etcd in {took}: revision {record.revision}, {count(record.keys, 'key')}, verified.",
+        f"Name:    {record.name}",
+        f"Size:    {size(record.size_bytes)} ({size(record.data.size_bytes)} stored, {kind}{more})",
+        *(f"File:    {subdirectory(_url(copy), copy.record.data.file)}" for copy in copies),
+        f"Restore: {_restore_command(copies[0])}",
+    ]
+    return "\n".join(lines)
+
+
+def _url(copy: StoredSnapshot) -> str:
+    """Return the destination as later commands accept it. Only a backup knows which node `node:` means."""
+    return copy.record.node + copy.url.removeprefix("node") if copy.url.startswith("node:/") else copy.url
+
+
+def _restore_command(copy: StoredSnapshot) -> suggest.Suggestion:
+    record = copy.record
+    if not record.data.file.startswith(record.name):  # a plain file that the user named
+        arguments = [subdirectory(_url(copy), record.data.file)]
+    elif copy.url == str(default_directory()):
+        arguments = [record.name]
+    else:
+        arguments = [record.name, "--from", _url(copy)]
+    if record.encrypted:
+        arguments += ["-i", "KEY_FILE"]
+    return suggest.orchestrator("etcd restore", *arguments)
+
+
+def _by_snapshot(catalogues: Sequence[Catalogue]) -> list[tuple[Record, dict[str, StoredSnapshot]]]:
+    """Return each snapshot once, newest first, with its copies by destination."""
+    snapshots: dict[tuple[str, str], tuple[Record, dict[str, StoredSnapshot]]] = {}
+    for copy in (s for catalogue in catalogues for s in catalogue.snapshots):
+        _, copies = snapshots.setdefault((copy.record.name, copy.record.sha256), (copy.record, {}))
+        copies[copy.url] = copy
+    return sorted(snapshots.values(), key=lambda snapshot: (-snapshot[0].at, snapshot[0].name))
+
+
+def format_list(
+    catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float, *, wide: bool = False
+) -> str:
+    snapshots = _by_snapshot(catalogues)
+    foreign = [(c.url, file) for c in catalogues for file in c.unrecorded]
+    urls = [url for _, copies in snapshots for url in copies] + [url for url, _ in foreign]
+    # The table has numbers in place of URLs, which would make it too wide.
+    numbers = {url: str(number) for number, url in enumerate(dict.fromkeys(urls), 1)}
+    rows = [(record.at, _row(record, copies, numbers, now)) for record, copies in snapshots]
+    rows += [(file.modified, _foreign_row(file, numbers[url], now)) for url, file in foreign]
+    newest_first = [row for _, row in sorted(rows, key=lambda row: -row[0])]
+    searched = f" in {', '.join(c.url for c in catalogues)}" if catalogues else ""
+    optional = ["ETCD", "PIN", "VERIFIED", "DRILL", "ENCRYPTED", "REASON", "SIZE"]
+    if len({record.ca_sha256 for record, _ in snapshots}) < 2:  # otherwise the CA distinguishes the clusters
+        optional.insert(0, "CA")
+    lines = columns(_HEAD, newest_first, optional=optional, wide=wide) if rows else [f"No snapshots found{searched}."]
+    lines += ["", *(f"DEST {number}: {url}" for url, number in numbers.items())] if numbers else []
+    pinned = [f"{record.name}: {record.pin}" for record, _ in snapshots if record.pin]
+    lines += ["", "PINNED", *bullets(pinned)] if pinned else []
+    problems = [f"{s.url}: {s.wrong}" for _, copies in snapshots for s in copies.values() if s.wrong]
+    problems += [f"{r.name} failed its last drill: {r.drill.text}" for r, _ in snapshots if r.drill and not r.drill.ok]
+    problems += [f"invalid record {c.url}/{name}: {why}" for c in catalogues for name, why in c.unread]
+    known = {(url, file.name) for url, file in foreign}
+    strays = ((c.url, name) for c in catalogues for name in c.strays if (c.url, name) not in known)
+    problems += [f"{url}: {name} has no record" for url, name in strays]
+    problems += [f"cannot read {url}: {why}" for url, why in failed]
+    return "\n".join([*lines, *(["", "ATTENTION", *bullets(problems)] if problems else [])])
+
+
+_HEAD = ("NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "ENCRYPTED", "PIN", "VERIFIED", "DRILL", "DEST")
+
+
+def _row(
+    record: Record, copies: Mapping[str, StoredSnapshot], numbers: Mapping[str, str], now: float
+) -> tuple[str, ...]:
+    drill = "-" if record.drill is None else f"{'ok' if record.drill.ok else 'FAILED'} {ago(now - record.drill.at)}"
+    return (
+        record.name,
+        ago(now - record.at),
+        record.ca_sha256[:_CA] or "-",
+        size(record.size_bytes),
+        record.etcd,
+        record.reason,
+        "yes" if record.encrypted else "no",
+        "yes" if record.pin else "-",
+        ago(now - _verified_at(copies)),
+        drill,
+        ", ".join(f"{numbers[url]}{' (DAMAGED)' if copy.wrong else ''}" for url, copy in copies.items()),
+    )
+
+
+def _foreign_row(file: StoreEntry, number: str, now: float) -> tuple[str, ...]:
+    known = {"NAME": file.name, "AGE": ago(now - file.modified), "SIZE": size(file.size_bytes), "DEST": number}
+    return tuple((known | {"REASON": "not recorded"}).get(name, "-") for name in _HEAD)
+
+
+def _verified_at(copies: Mapping[str, StoredSnapshot]) -> float:
+    """Return when a copy was last read completely."""
+    return max(copy.record.verified_at for copy in copies.values())
+
+
+def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float) -> SnapshotList:
+    unread = [(f"{c.url}/{name}", why) for c in catalogues for name, why in c.unread]
+    return build(
+        SnapshotList,
+        read_at=iso(now) or "",
+        snapshots=[_snapshot(record, copies) for record, copies in _by_snapshot(catalogues)],
+        unreadable=[UnreadableShape(where, why) for where, why in (*failed, *unread)],
+        strays=[f"{c.url}/{name}" for c in catalogues for name in c.strays],
+        unrecorded=[
+            UnrecordedShape(f.name, c.url, f.size_bytes, iso(f.modified) or "")
+            for c in catalogues
+            for f in c.unrecorded
+        ],
+    )
+
+
+def _snapshot(record: Record, copies: Mapping[str, StoredSnapshot]) -> SnapshotShape:
+    drill = record.drill
+    return build(
+        SnapshotShape,
+        record,
+        authority=record.ca_sha256,
+        at=iso(record.at) or "",
+        run=record.run or None,
+        etcd_version=record.etcd,
+        kubernetes_version=record.kubernetes,
+        stored_size_bytes=record.data.size_bytes,
+        recovery_set=record.recovery is not None,
+        members=[peer.name for peer in record.members],
+        verified=iso(_verified_at(copies)) or "",
+        drill=DrillShape(iso(drill.at) or "", drill.ok, drill.where, drill.text) if drill else None,
+        places=[PlaceShape(url, s.wrong, iso(s.record.verified_at) or "") for url, s in copies.items()],
+    )
+
+
+# ---- verify -----------------------------------------------------------------------------------------------------
+
+
+class SnapshotVerified(Document):
+    """The result of `etcd verify`.
+
+    Printed if at least one copy is intact. The exit code is 40 if any copy is damaged.
+    """
+
+    where: str  # The file, or the snapshot and its destination.
+    size_bytes: int  # The size of the snapshot, neither compressed nor encrypted.
+    sha256: str  # The checksum of the snapshot, neither compressed nor encrypted.
+    revision: int  # The revision of an etcd that starts from the snapshot.
+    compact_revision: int  # Older revisions are deleted. 0 if nothing was compacted.
+    keys: int  # The number of live keys.
+    leases: int  # The number of leases.
+    storage_version: str  # The version of the data format. Empty before etcd 3.6.
+    members: list[str]  # The names of the etcd members, or the IDs of members without a name.
+    alarms: list[str]  # Alarms, as text. They survive a restore.
+    prefixes: dict[str, int]  # `/registry/pods`, with the API group if there is one, to the number of live keys.
+    copies: list[Copy]  # For a recorded snapshot: the state at each selected destination that could be read.
+
+
+def verified_document(where: str, snapshot: Snapshot, copies: Sequence[Copy] = ()) -> SnapshotVerified:
+    return build(
+        SnapshotVerified,
+        snapshot,
+        where=where,
+        storage_version=snapshot.storage,
+        members=[m.name or m.id for m in snapshot.members],
+        prefixes=dict(sorted(snapshot.prefixes.items())),
+        copies=copies,
+    )
+
+
+def format_verified(result: SnapshotVerified) -> str:
+    lines = [
+        f"{result.where}: intact",
+        f"  size          {size(result.size_bytes)}",
+        f"  SHA-256       {result.sha256}",
+        f"  revision      {result.revision}, {compaction(result.compact_revision)}",
+        f"  keys          {result.keys} live, {result.leases} leases",
+        f"  data format   etcd {result.storage_version or 'before 3.6'}",
+        f"  members       {', '.join(result.members) or 'unknown'}",
+    ]
+    lines += [f"  ALARM         {alarm}" for alarm in result.alarms]
+    several = len(result.copies) > 1
+    lines += [f"  {'copy' if several else 'recovery set':12}  {_copy(c, several=several)}" for c in result.copies]
+    largest = sorted(result.prefixes.items(), key=lambda prefix: (-prefix[1], prefix[0]))
+    lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(number)) for name, number in largest[:_PREFIXES]])]
+    if len(largest) > _PREFIXES:
+        lines.append(f"... and {len(largest) - _PREFIXES} more (-o json lists them all)")
+    return "\n".join(lines)
+
+
+def _copy(copy: Copy, *, several: bool) -> str:
+    """Describe a copy. The only copy is already named in the first line, so only its recovery set is described."""
+    if copy.wrong or not copy.there:
+        return f"{copy.url}: {f'DAMAGED, {copy.wrong}' if copy.there else 'no copy there'}"
+    recovery = {None: "none", "": "complete"}.get(copy.recovery_set, f"UNUSABLE FOR A REBUILD, {copy.recovery_set}")
+    return f"{copy.url}: intact; recovery set: {recovery}" if several else recovery
+
+
+# ---- prune ------------------------------------------------------------------------------------------------------
+
+
+class JudgedShape(Shape):
+    """A snapshot, and what the policy decides."""
+
+    where: str  # The destination.
+    name: str  # The name of the snapshot.
+    at: str  # When it was taken.
+    keep: bool  # Whether it is kept. If not, it was deleted, or would be.
+    rules: list[str]  # The rules that keep it, the strongest first, or why it is deleted. Free text.
+
+
+class SnapshotsPruned(Document):
+    """The result of `etcd prune`."""
+
+    dry_run: bool  # Whether this was a dry run, which deletes nothing.
+    snapshots: list[JudgedShape]  # All snapshots, by destination, newest first.
+
+
+def format_pruned(
+    url: str, results: Sequence[RetentionResult], now: float, *, dry_run: bool, wide: bool = False
+) -> str:
+    """Format what the policy keeps and deletes at one destination."""
+    if not results:
+        return f"No snapshots found in {url}."
+    deleted = sum(not result.keep for result in results)
+    summary = f"{'Would delete' if dry_run else 'Deleted'} {deleted} of {count(len(results), 'snapshot')} in {url}"
+    rows = [
+        (result.record.name, ago(now - result.record.at), "keep" if result.keep else "delete", "; ".join(result.rules))
+        for result in results
+    ]
+    return "\n".join([summary, *columns(("NAME", "AGE", "ACTION", "REASON"), rows, wide=wide)])
+
+
+def pruned_document(results: Sequence[tuple[str, Sequence[RetentionResult]]], *, dry_run: bool) -> SnapshotsPruned:
+    return build(
+        SnapshotsPruned,
+        dry_run=dry_run,
+        snapshots=[
+            JudgedShape(url, j.record.name, iso(j.record.at) or "", j.keep, list(j.rules))
+            for url, decisions in results
+            for j in decisions
+        ],
+    )

@@ -1,0 +1,1 @@
+"""`etcd ls` and `etcd diff`."""

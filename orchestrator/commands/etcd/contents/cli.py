@@ -1,0 +1,122 @@
+"""`etcd diff`."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Annotated
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import PATIENCE_S, Common, From, Identity
+from orchestrator.cli.output import say, show
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.etcd.contents import output as report
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.maintenance.backups.command import readable_nodes
+from orchestrator.maintenance.backups.offline_etcd import read_status
+from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
+from orchestrator.maintenance.etcd import queries
+from orchestrator.maintenance.etcd.hosts import Etcd
+from orchestrator.maintenance.snapshots import diff as differ
+from orchestrator.maintenance.snapshots.diff import Live
+from orchestrator.operations import App
+
+Before = Annotated[str, typer.Argument(metavar="BEFORE", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")]
+After = Annotated[
+    str, typer.Argument(metavar="AFTER", help="The later snapshot. Omit it with --live.", show_default=False)
+]
+
+
+@command(
+    "orchestrator etcd diff last --live",
+    "orchestrator etcd diff last --live -n shop --kind Deployment",
+    "orchestrator etcd diff monday.db tuesday.db",
+    ssh=True,
+    exits={0: "Success, with or without differences", 20: "No etcd member is healthy", 40: "A snapshot is damaged"},
+)
+def diff(
+    before: Before,
+    after: After = "",
+    live: Annotated[bool, typer.Option("--live", help="Compare with the running etcd.")] = False,
+    everything: Annotated[
+        bool, typer.Option("--all", help="List every change, including routine ones to Leases and Events.")
+    ] = False,
+    namespace: Annotated[
+        str, typer.Option("--namespace", "-n", metavar="NAMESPACE", help="Only objects in this namespace.")
+    ] = "",
+    kind: Annotated[
+        str, typer.Option("--kind", metavar="KIND", help="Only this kind, such as Pod, pods or widgets.example.com.")
+    ] = "",
+    source: From = None,
+    identity: Identity = None,
+    *,
+    common: Common,
+) -> None:
+    """List the objects that were created, deleted or changed between two snapshots, or since a snapshot.
+
+    Snapshots are verified first. Values are compared but never shown. With --live, only revisions are compared, so an
+    object that was rewritten with the same content counts as changed.
+    """
+    if live == bool(after):
+        raise BadUsage(
+            "pass either a second snapshot or --live", remedy=suggest.orchestrator("etcd diff", before, "--live")
+        )
+    app = application(common, patience_s=PATIENCE_S)
+    repository = Repository(app, source or (), identities=identity or ())
+    most = None if everything or not common.output.for_people else report.MOST
+    wanted = report.ChangeFilter(namespace, kind, everything, most)
+    with contextlib.ExitStack() as stack:
+        one = stack.enter_context(open_verified(repository, before))
+        if live:
+            keys, second, notes = _read_live(app, repository, one)
+            changes = differ.compare_live(one.path, keys.keys)
+        else:
+            two = stack.enter_context(open_verified(repository, after))
+            second, notes = report.Side(where=two.where, revision=two.snapshot.revision), _cluster_notes(one, two)
+            changes = differ.compare(one.path, two.path)
+        first = report.Side(where=one.where, revision=one.snapshot.revision)
+        document = report.diff_document(first, second, changes, wanted, notes)
+    show(common.output, document, report.format_diff(document, wide=common.wide), verbatim=True)
+
+
+def _cluster_notes(first: VerifiedSnapshot, second: VerifiedSnapshot) -> tuple[str, ...]:
+    one, two = first.record, second.record
+    if one is None or two is None or one.ca_sha256 == two.ca_sha256:
+        return ()
+    return (f"{one.name} is from cluster {one.cluster}, but {two.name} is from a different cluster, {two.cluster}",)
+
+
+def _read_live(
+    app: App, repository: Repository, snapshot: VerifiedSnapshot
+) -> tuple[Live, report.Side, tuple[str, ...]]:
+    """Read the keys of a healthy member, and return warnings if it may not be comparable with the snapshot."""
+    etcd = read_status(app, repository, (), say)
+    node = healthy(etcd)
+    answer = app.reader.ask(node, queries.ETCD_KEYS)
+    live = differ.parse_live(section.text for section in sections(answer).get("keys", ()))
+    notes = []
+    record, ca_sha256 = snapshot.record, etcd.hosts[node].ca_sha256
+    if record and ca_sha256 and record.ca_sha256 != ca_sha256:
+        notes.append(f"{record.name} is from a different cluster, {record.cluster}")
+    if live.revision < snapshot.snapshot.revision:
+        notes.append(
+            f"etcd is at revision {live.revision}, behind the snapshot's {snapshot.snapshot.revision}: it was restored "
+            "from an older snapshot or is a different etcd, so some changes may not be listed"
+        )
+    where = f"live etcd on {node}, cluster {etcd.cluster}"
+    return live, report.Side(where=where, live=True, revision=live.revision), tuple(notes)
+
+
+def healthy(etcd: Etcd) -> str:
+    """Return the node of a healthy member, a follower if possible."""
+    if nodes := readable_nodes(etcd, lambda problem: not problem):
+        return nodes[0]
+    why = f"etcd is external ({etcd.external})" if etcd.external else "no etcd member is healthy"
+    raise Refused(
+        f"cannot read the live keys: {why}",
+        remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+        f"or compare two snapshots: {suggest.orchestrator('etcd diff BEFORE AFTER')}",
+    )

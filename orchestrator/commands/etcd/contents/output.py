@@ -1,0 +1,239 @@
+"""The contents of a snapshot and the changes between two, as documents and as text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from orchestrator.maintenance.snapshots.contents import Key, Kind, ObjectCounts
+from orchestrator.maintenance.snapshots.diff import Change
+from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.output import API_VERSION
+from orchestrator.output.bodies import build
+from orchestrator.output.schema import Document, Shape
+from orchestrator.output.text import bullets, columns, count, wrapped
+from orchestrator.text import names
+
+#: The maximum number of rows in a table.
+MOST = 100
+
+
+# ---- contents -------------------------------------------------------------------------------------------------
+
+
+class EncryptionShape(Shape):
+    """How values are encrypted at rest."""
+
+    provider: str  # Such as `secretbox`, `aescbc` or `kms`.
+    version: str  # The version of the provider's format.
+    key: str  # The name of the key.
+    objects: int  # The number of objects that are encrypted with it.
+
+
+class LargeShape(Shape):
+    """A large object."""
+
+    kind: str  # The kind of the object.
+    namespace: str | None  # Null if the object has none.
+    name: str  # The name of the object.
+    size_bytes: int  # The size of its key and value.
+
+
+class SnapshotContents(Document):
+    """The result of `etcd verify --deep`."""
+
+    where: str  # The snapshot and its destination, or the file.
+    size_bytes: int  # The size of the snapshot, neither compressed nor encrypted.
+    sha256: str  # The checksum of the snapshot, neither compressed nor encrypted.
+    revision: int  # The revision of an etcd that starts from the snapshot.
+    compact_revision: int  # Older revisions are deleted. 0 if nothing was compacted.
+    objects: int  # The number of live objects.
+    objects_size_bytes: int  # The size of all their keys and values.
+    kinds: list[Kind]  # The objects by kind.
+    forms: dict[str, int]  # `protobuf`, `json`, `encrypted` or `other` to the number of values in this format.
+    encryption: list[EncryptionShape]  # How values are encrypted at rest.
+    custom_resources: dict[str, int]  # API group to the number of its custom resources.
+    largest: list[LargeShape]  # The ten largest objects.
+
+
+def contents_document(where: str, snapshot: Snapshot, counted: ObjectCounts) -> SnapshotContents:
+    return build(
+        SnapshotContents,
+        snapshot,
+        counted,
+        where=where,
+        objects_size_bytes=counted.size_bytes,
+        encryption=[EncryptionShape(c.provider, c.version, c.key, number) for c, number in counted.ciphers.items()],
+        custom_resources=counted.groups,
+        largest=[LargeShape(k.kind, k.namespace or None, k.name, size) for k, size in counted.largest],
+    )
+
+
+def compaction(revision: int) -> str:
+    """Describe the revision at which a snapshot was last compacted."""
+    return f"compacted at {revision}" if revision else "never compacted"
+
+
+def format_contents(result: SnapshotContents, *, wide: bool = False) -> str:
+    lines = [
+        f"{result.where}: intact",
+        f"  revision      {result.revision}, {compaction(result.compact_revision)}",
+        f"  objects       {result.objects} of {count(len(result.kinds), 'kind')}, {_size(result.objects_size_bytes)}",
+        *_encryption(result),
+    ]
+    if result.custom_resources:
+        groups = [f"{group} {number}" for group, number in result.custom_resources.items()]
+        lines += wrapped(f"  custom        {names(groups, 10)}", 16)
+    rows = [
+        (kind.kind, str(kind.objects), _size(kind.size_bytes), _encrypted(kind), _namespaces(kind.namespaces))
+        for kind in sorted(result.kinds, key=lambda kind: (-kind.objects, kind.kind))
+    ]
+    lines += [
+        "",
+        *columns(("KIND", "OBJECTS", "SIZE", "ENCRYPTED", "NAMESPACES"), rows, optional=("NAMESPACES",), wide=wide),
+    ]
+    large = [(o.kind, o.namespace or "-", o.name, _size(o.size_bytes)) for o in result.largest]
+    return "\n".join([*lines, "", *columns(("LARGEST", "NAMESPACE", "NAME", "SIZE"), large, wide=wide)])
+
+
+def _size(size_bytes: int) -> str:
+    """Format the size of small objects: `0.4 kB`, `12.0 MB`."""
+    return f"{size_bytes / 1e6:.1f} MB" if size_bytes >= 1e6 else f"{size_bytes / 1e3:.1f} kB"
+
+
+def _encrypted(kind: Kind) -> str:
+    if kind.encrypted in (0, kind.objects):
+        return "all" if kind.encrypted else "no"
+    return f"{kind.encrypted} of {kind.objects}"
+
+
+def _namespaces(namespaces: Mapping[str, int]) -> str:
+    most = sorted(((name, number) for name, number in namespaces.items() if name), key=lambda e: (-e[1], e[0]))
+    return names([f"{name} {number}" for name, number in most], 3) or "-"
+
+
+def _encryption(result: SnapshotContents) -> list[str]:
+    """Format the encryption at rest, with a warning if only some Secrets are encrypted."""
+    if not result.encryption:
+        return ["  encrypted     nothing: anyone with this file can read every Secret"]
+    return [
+        *(
+            f"  encrypted     {count(e.objects, 'value')} by {e.provider} {e.version}, key {e.key}"
+            for e in result.encryption
+        ),
+        *(
+            f"  ATTENTION     {kind.objects - kind.encrypted} of {count(kind.objects, 'Secret')} not encrypted"
+            for kind in result.kinds
+            if kind.kind == "Secret" and kind.encrypted < kind.objects
+        ),
+    ]
+
+
+# ---- changes --------------------------------------------------------------------------------------------------
+
+
+class Side(Shape, kw_only=True):
+    """One of two compared states."""
+
+    where: str  # The snapshot, the file, or the etcd member.
+    live: bool = False  # Whether this is a running etcd. Then revisions are compared instead of values.
+    revision: int  # The etcd revision.
+
+
+class KindChangesShape(Shape):
+    """How many objects of a kind differ."""
+
+    kind: str  # As in [Kind](#kind).
+    created: int = 0  # The number of objects that only `after` has.
+    deleted: int = 0  # The number of objects that only `before` has.
+    changed: int = 0  # The number of objects that differ.
+
+
+class ChangeShape(Shape):
+    """An object that differs."""
+
+    change: str  # `created`, `deleted` or `changed`.
+    kind: str  # As in [Kind](#kind).
+    group: str  # As in [Kind](#kind).
+    resource: str  # As in [Kind](#kind).
+    namespace: str | None  # Null if the object has none.
+    name: str  # The name of the object.
+    before_revision: int | None  # The revision of its last change in `before`. Null if the object is not there.
+    after_revision: int | None  # The revision of its last change in `after`. Null if the object is not there.
+
+
+class SnapshotDiff(Document):
+    """The result of `etcd diff`."""
+
+    before: Side  # The first state.
+    after: Side  # The second state.
+    created: int  # The number of objects that only `after` has.
+    deleted: int  # The number of objects that only `before` has.
+    changed: int  # The number of objects that differ.
+    #: The number of differences that always occur, such as renewed leases and events. They are listed with `--all`.
+    routine: int
+    notes: list[str]  # Reasons why the comparison may be unreliable.
+    kinds: list[KindChangesShape]  # The differences by kind.
+    changes: list[ChangeShape]  # The objects that differ, by kind, namespace and name.
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeFilter:
+    namespace: str = ""  # "" for any
+    kind: str = ""  # `Pod`, `pods` or `widgets.example.com`, in any case; "" for any
+    routine: bool = False  # show routine changes, too
+    most: int | None = MOST  # the most changes in the list; None for all
+
+    def matches(self, key: Key) -> bool:
+        kinds = {name.lower() for name in (key.kind, key.resource, f"{key.resource}.{key.group}")}
+        return self.namespace in ("", key.namespace) and (not self.kind or self.kind.lower() in kinds)
+
+
+def diff_document(
+    before: Side, after: Side, changes: Iterable[Change], wanted: ChangeFilter, notes: Sequence[str] = ()
+) -> SnapshotDiff:
+    """Count the changes, and build the result of `etcd diff`. Only the listed changes are kept in memory."""
+    diff = SnapshotDiff(API_VERSION, "SnapshotDiff", before, after, 0, 0, 0, 0, list(notes), [], [])
+    kinds: dict[str, KindChangesShape] = {}
+    for change in changes:
+        key, action = change.key, change.action
+        if not wanted.matches(key):
+            continue
+        if change.routine and not wanted.routine:
+            diff.routine += 1
+            continue
+        for counts in (diff, kinds.setdefault(key.kind, KindChangesShape(key.kind))):
+            setattr(counts, action, getattr(counts, action) + 1)
+        if wanted.most is None or len(diff.changes) < wanted.most:
+            revisions = change.before or None, change.after or None
+            shape = ChangeShape(action, key.kind, key.group, key.resource, key.namespace or None, key.name, *revisions)
+            diff.changes.append(shape)
+    diff.kinds = list(kinds.values())
+    return diff
+
+
+def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
+    lines = [
+        f"{name:6}  {s.where}, revision {s.revision}" for name, s in (("before", diff.before), ("after", diff.after))
+    ]
+    lines += ["", "ATTENTION", *bullets(diff.notes)] if diff.notes else []
+    if diff.kinds:
+        lines += ["", f"{diff.created} created, {diff.deleted} deleted, {diff.changed} changed"]
+        kinds = [(k.kind, *(str(n or "-") for n in (k.created, k.deleted, k.changed))) for k in diff.kinds]
+        lines += ["", *columns(("KIND", "CREATED", "DELETED", "CHANGED"), kinds)]
+        rows = [
+            (c.change, c.kind, c.namespace or "-", c.name, f"{c.before_revision or '-'} -> {c.after_revision or '-'}")
+            for c in diff.changes
+        ]
+        lines += [
+            "",
+            *columns(("CHANGE", "KIND", "NAMESPACE", "NAME", "REVISION"), rows, optional=("REVISION",), wide=wide),
+        ]
+        if more := diff.created + diff.deleted + diff.changed - len(diff.changes):
+            lines.append(f"... and {more} more (--all shows them)")
+    else:
+        lines += ["", "No differences."]
+    if diff.routine:
+        routine = count(diff.routine, "routine change")
+        lines += ["", *wrapped(f"Not shown: {routine} to Leases and Events (use --all).", 2)]
+    return "\n".join(lines)

@@ -1,0 +1,177 @@
+"""`etcd drill` and `etcd extract`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import (
+    Common,
+    Encryption,
+    From,
+    Here,
+    Identity,
+    MetricsFile,
+    OnNode,
+    Programs,
+    Quiet,
+    Snapshot,
+    Trailer,
+)
+from orchestrator.cli.output import discard, say, show, write
+from orchestrator.commands.etcd.drill import command as drills
+from orchestrator.commands.etcd.drill import extract as extracts
+from orchestrator.commands.etcd.drill import output as report
+from orchestrator.commands.etcd.drill.extract import parse_reference
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
+from orchestrator.maintenance.backups.repository import Repository
+from orchestrator.maintenance.manifests.files import ARCHIVE
+from orchestrator.maintenance.manifests.write_objects import open_new_export, write_objects
+from orchestrator.output import manifests
+
+
+class Form(StrEnum):
+    YAML = "yaml"
+    JSON = "json"
+
+
+@command(
+    "orchestrator etcd drill last",
+    "orchestrator etcd drill last --api-server --from s3://backups/prod -i key.txt",
+    "orchestrator etcd drill ./etcd.db --here --binaries /opt/etcd",
+    ssh=True,
+    exits={20: "The host belongs to a different cluster", 40: "The snapshot is damaged, or the test restore failed"},
+)
+def drill(
+    snapshot: Snapshot = "last",
+    source: From = None,
+    identity: Identity = None,
+    api_server: Annotated[
+        bool, typer.Option("--api-server", help="Also start an API server that reads every object.")
+    ] = False,
+    node: OnNode = "",
+    here: Here = False,
+    programs: Programs = None,
+    encryption: Encryption = None,
+    trailer: Trailer = True,
+    metrics_file: MetricsFile = None,
+    quiet: Quiet = False,
+    *,
+    common: Common,
+) -> None:
+    """Test a snapshot by restoring it into a temporary etcd.
+
+    The command compares the restored keys with the snapshot, and saves the result in the snapshot's record. It does not
+    change the cluster. The temporary etcd runs at the lowest priority, and only root can connect to it. With
+    --api-server, every object is also decrypted, decoded and counted.
+    """
+    if encryption and not api_server:
+        raise BadUsage(
+            "--encryption-config requires --api-server", remedy="add --api-server, or omit --encryption-config"
+        )
+    location = server_location(node, programs, encryption, here=here)
+    app = application(common, quiet=quiet)
+    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    log = discard if quiet else say
+    result = drills.drill(app, repository, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
+    if not quiet or not common.output.for_people:
+        show(common.output, result, report.drill(result))
+    drills.check(result)
+
+
+@command(
+    "orchestrator etcd extract last deployment shop/web",
+    "orchestrator etcd extract last -n shop | kubectl apply -f -",
+    "orchestrator etcd extract last -n shop ./shop",
+    output=False,
+    ssh=True,
+    exits={
+        2: "Invalid argument, or the object is not in the snapshot",
+        20: "The host belongs to a different cluster",
+        40: "The snapshot is damaged, or the object cannot be read",
+    },
+)
+def extract(
+    snapshot: Snapshot,
+    kind: Annotated[
+        str,
+        typer.Argument(
+            metavar="KIND|DIR",
+            help="A kind as kubectl accepts it, such as deploy or Secret. Or a path with a slash, to write all objects "
+            "in --namespace to files.",
+        ),
+    ] = "",
+    name: Annotated[str, typer.Argument(metavar="[NAMESPACE/]NAME", help="The object to extract.")] = "",
+    namespace: Annotated[
+        str,
+        typer.Option(
+            "--namespace", "-n", metavar="NAMESPACE",
+            help="The object's namespace. Without NAME, extract all objects in it that no controller recreates.",
+        ),
+    ] = "",
+    clean: Annotated[
+        bool, typer.Option("--clean/--whole", help="Remove or keep server-set fields, such as status and uid.")
+    ] = True,
+    source: From = None,
+    identity: Identity = None,
+    node: OnNode = "",
+    here: Here = False,
+    programs: Programs = None,
+    encryption: Encryption = None,
+    trailer: Trailer = True,
+    quiet: Quiet = False,
+    output: Annotated[Form, typer.Option("--output", "-o", metavar="FORMAT", help="yaml or json.")] = Form.YAML,
+    *,
+    common: Common,
+) -> None:  # fmt: skip
+    """Extract objects from a snapshot as YAML that kubectl can apply.
+
+    The command starts a temporary etcd and API server from the snapshot, and removes them afterwards. They are isolated
+    from everything except KMS plugins. The cluster is not changed.
+    """
+    target = Path(kind) if namespace and not name and ("/" in kind or kind.endswith(ARCHIVE)) else None
+    if target and output is Form.JSON:
+        raise BadUsage(
+            "--output json cannot be used with a directory: the files are always YAML", remedy="omit --output"
+        )
+    writer = open_new_export(target) if target else None
+    wanted = parse_reference("" if target else kind, name, namespace)
+    location = server_location(node, programs, encryption, here=here)
+    app, log = application(common, quiet=quiet), discard if quiet else say
+    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    whole = not clean or target is not None
+    extracted = extracts.extract(app, repository, snapshot, wanted, location, log, whole=whole)
+    for note in extracted.notes:
+        log(f"note: {note}")
+    if writer:
+        with writer:
+            count = write_objects(
+                writer,
+                extracted.manifests,
+                extracted.resources,
+                namespace=namespace,
+                raw=not clean,
+                unread=extracted.unread,
+            )
+        log(f"wrote {count} objects to {target}, including Secret values")
+        return
+    write((manifests.all_as_json if output is Form.JSON else manifests.all_as_yaml)(extracted.manifests))
+
+
+def server_location(
+    node: str, programs: Sequence[Path] | None, encryption: Path | None, *, here: bool
+) -> ServerLocation:
+    """Return the location of the temporary server. Refuse options that contradict each other."""
+    if here and node:
+        raise BadUsage("--here and --via cannot be combined", remedy="use only one of them")
+    if programs and not here:
+        raise BadUsage("--binaries requires --here", remedy="add --here, or omit --binaries")
+    directories = tuple(directory.absolute() for directory in programs or ())
+    return ServerLocation(node.removeprefix("node/"), here=here, programs=directories, encryption=encryption)

@@ -1,0 +1,86 @@
+"""Restore a snapshot into a temporary etcd, and compare the keys: for `etcd drill`, and before a real restore."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.etcd.backup import metrics
+from orchestrator.engine.host import Host
+from orchestrator.errors import BackupError
+from orchestrator.maintenance.backups.drill import results
+from orchestrator.maintenance.backups.drill import temporary_server as server
+from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, expected_keys
+from orchestrator.maintenance.backups.drill.results import summary
+from orchestrator.maintenance.backups.drill.schema import DrillResult
+from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
+from orchestrator.maintenance.snapshots import contents
+from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.maintenance.storage.records import Drill
+from orchestrator.shell import script
+
+#: Reads all objects, so that each is decrypted and decoded. The first object of a kind comes with the number of others.
+#: Source: Kubernetes API concepts, "Retrieving large results sets in chunks": `continue`, `remainingItemCount`. Lists
+#: of built-in kinds begin with their metadata, those of custom resources end with their metadata: seen on 1.36 and
+#: 1.37.
+_READ_OBJECTS = script(__file__, "../../../maintenance/backups/drill/read_objects.sh")
+
+
+def drill(
+    app: Connection,
+    repository: Repository,
+    name: str,
+    location: server.ServerLocation,
+    say: Callable[[str], None],
+    *,
+    api_server: bool = False,
+    metrics_file: Path | None = None,
+) -> DrillResult:
+    """Restore a snapshot into a temporary etcd, and compare the keys.
+
+    With `api_server`, also start an API server, which reads all objects. The result is saved in the record at every
+    destination; a failure there is only a warning. It is also written to `metrics_file`.
+    """
+    say("reading the snapshot")
+    with open_verified(repository, name) as copy:
+        location = server.resolve_location(app, location, copy, say)
+        what = ", with a temporary API server" if api_server else ""
+        say(f"restoring it into a temporary etcd on {location.where}{what}")
+        result = (_with_api_server if api_server else compare_keys)(location.connect(app), copy, location)
+    if copy.stored is None:
+        return replace(result, snapshot=name)
+    record = copy.stored.record
+    outcome = Drill(at=repository.now(), ok=result.ok, where=result.where, text=summary(result))
+    for url, err in repository.rewrite(record, drill=outcome)[1]:
+        say(f"cannot save the result in the record at {url}: {err}")
+    if metrics_file:
+        found = metrics.Metrics(cluster=record.cluster, drill_at=outcome.at, drill_ok=outcome.ok)
+        metrics.update(metrics_file, found)
+    return replace(result, snapshot=record.name)
+
+
+def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:
+    copy = VerifiedSnapshot(path, str(path), expected, None, trailer=trailer)
+    check(compare_keys(app.host(node), copy, server.ServerLocation(node)))
+
+
+def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
+    kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
+    lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.definitions(copy)]
+    answer = server.run_on_temporary_server(host, copy, location, _READ_OBJECTS, expected_keys(copy.snapshot), lines)
+    result = results.compare(copy.path.name, location.node, answer, copy.snapshot, copy.record)
+    if not result.wrong:
+        results.check_decryption(sections(answer), location.where)
+    return results.add_api_server(result, answer, kinds)
+
+
+def check(result: DrillResult) -> None:
+    if result.wrong:
+        hint = "this snapshot may not be restorable: take a new one, and run the drill again"
+        if results.only_encrypted(result):
+            hint = f"some objects are encrypted at rest: {results.KEYS}"
+        raise BackupError(f"{result.snapshot}: the drill on {result.where} failed: {summary(result)}", remedy=hint)

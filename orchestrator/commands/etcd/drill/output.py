@@ -1,0 +1,29 @@
+"""The result of a drill, as a document and as text."""
+
+from __future__ import annotations
+
+from orchestrator.maintenance.backups.drill.schema import DrillResult
+from orchestrator.output.text import columns, count
+
+
+def drill(result: DrillResult) -> str:
+    counts = [(name, str(number)) for name, number in result.counts.items()]
+    if result.incomparable or result.member_hash is None:
+        comparison = f"not compared: {result.incomparable}"
+    else:
+        comparison = f"the member's is {result.member_hash:x}"
+    etcd = f"etcd {result.etcd_version} started in {result.start_s:.1f}s"
+    lines = [
+        f"Test restore of {result.snapshot} on {result.where} {'succeeded' if result.ok else 'FAILED'}.",
+        *(f"  PROBLEM       {text}" for text in result.wrong),
+        f"  time          restored in {result.restore_s:.1f}s, {etcd}",
+        f"  revision      {result.revision}",
+        f"  hash          {result.hash:x} ({comparison})",
+    ]
+    if server := result.api_server:
+        lines += [
+            f"  API server    {server.version} started in {server.start_s:.1f}s",
+            f"  read          {server.objects} objects of {count(len(server.counts), 'kind')} in {server.read_s:.1f}s",
+            *(f"  not read      {name}: {why}" for name, why in server.unread.items()),
+        ]
+    return "\n".join([*lines, "", *columns(("PREFIX", "KEYS"), counts)] if counts else lines)

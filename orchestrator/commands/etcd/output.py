@@ -1,0 +1,273 @@
+"""The result of `etcd status`, as text and as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
+from orchestrator.maintenance.etcd.members import Member, serves
+from orchestrator.output.bodies import build, iso
+from orchestrator.output.schema import Document, Shape
+from orchestrator.output.text import ago, bullets, columns, count, day, wrapped
+from orchestrator.text import size
+
+_LABEL = 14
+_HEAD = ("NODE", "MEMBER", "ID", "ROLE", "VERSION", "HEALTH", "SIZE", "IN USE", "QUOTA", "RAFT INDEX")
+_PEER_FILES = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file")
+
+
+# ---- text -------------------------------------------------------------------------------------------------------
+
+
+def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
+    """Format the status. With several responding members, the details of their hosts need `verbose`."""
+    cluster = f"etcd of cluster {etcd.cluster}" if etcd.cluster else "etcd"
+    lines = wrapped(f"{cluster}: {_verdict(etcd)}", 2)
+    if etcd.external:
+        through = f" (queried from {etcd.through})" if etcd.through else ""
+        lines += wrapped(f"External etcd: {etcd.external}{through}", 2)
+    if etcd.facts.members:
+        lines += ["", *_members_table(etcd, wide=wide)]
+    alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
+    # Every member repeats an alarm in its health and its errors.
+    problems = [problem for problem in etcd.troubles if not (alarms and serves(problem))]
+    if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
+        lines += ["", "ATTENTION", *bullets(attention)]
+    hosts = [host for host in etcd.hosts.values() if host.how]
+    shown = hosts if verbose or len(hosts) == 1 else [host for host in hosts if not host.status]
+    for host in shown:
+        lines += ["", *_host(host, etcd.at)]
+    if len(shown) < len(hosts):
+        lines += ["", "Add -v for addresses, certificates, data directories and latencies."]
+    return "\n".join(lines)
+
+
+def _unreached(etcd: Etcd) -> list[str]:
+    return [f"{node} is unreachable: {why.removeprefix(f'{node}: ')}" for node, why in etcd.unreached.items()]
+
+
+def _duplicate_manifests(etcd: Etcd) -> Iterator[str]:
+    for host in etcd.hosts.values():
+        for component, file in host.copies:
+            yield f"{host.node}: {file} is a second manifest for {component}"
+
+
+def _verdict(etcd: Etcd) -> str:
+    """Summarize the members' health. If no member responds, say where etcd is installed."""
+    if members := etcd.facts.members:
+        healthy = sum(not etcd.facts.health_of(member) for member in members)
+        return f"{healthy} of {count(len(members), 'member')} healthy"
+    if etcd.unreached and not etcd.hosts:
+        return "no host could be reached"
+    states = (
+        ("running on", [name for name, _ in etcd.running]),
+        ("stopped on", [name for name, host in etcd.hosts.items() if host.how == "stopped"]),
+    )
+    places = [f"{state} {', '.join(names)}" for state, names in states if names]
+    return "; ".join(["no member responds", *places]) if places else "no member found on these hosts"
+
+
+def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:
+    members = etcd.facts.members
+    optional = ["RAFT INDEX", "ID", "QUOTA", "VERSION", "IN USE"]
+    if all(etcd.node_of(member) == member.name for member in members):
+        optional.insert(0, "MEMBER")
+    return columns(_HEAD, (_row(etcd, member) for member in members), optional=optional, wide=wide)
+
+
+def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
+    status, node = etcd.facts.answered.get(member.id), etcd.node_of(member) or "-"
+    identity = (node, member.name or "(never started)", f"{member.id:x}")
+    if status is None:
+        return (*identity, "-", "-", "unreachable", "-", "-", "-", "-")
+    problem = etcd.facts.health_of(member)
+    health = "healthy"
+    if problem:
+        health = "alarm" if serves(problem) else "unhealthy"
+    role = "learner" if status.learner else "leader" if status.leader == status.id else "follower"
+    sizes = (size(status.db_size_bytes), size(status.in_use_bytes), size(status.limit_bytes))
+    return (*identity, role, status.version, health, *sizes, str(status.raft_index))
+
+
+def _host(host: EtcdHost, at: float) -> Iterator[str]:
+    flags, manifest = host.flags, host.manifest
+    stopped = host.how == "stopped"
+    yield f"{host.node}  ({host.how}{', etcd ' + host.version if host.version else ''})"
+    rows = [
+        ("unit", host.service.unit if host.service else ""),
+        ("process", f"not running, but its {'unit' if host.service else 'manifest'} exists" if stopped else ""),
+        ("image", manifest.image if manifest and stopped else ""),
+        ("client URLs", flags.get("listen-client-urls", "")),
+        ("peer URLs", flags.get("listen-peer-urls", "")),
+        ("certificate", " ".join(filter(None, [flags.get("cert-file", ""), _expiry(host, at)]))),
+        ("key", flags.get("key-file", "")),
+        ("CA", flags.get("trusted-ca-file", "")),
+        ("peer TLS", " ".join(filter(None, (flags.get(name, "") for name in _PEER_FILES)))),
+        ("data", _data(host)),
+        ("WAL", flags.get("wal-dir", "")),
+        ("tools", ", ".join(sorted(host.tools)) or ("no etcdctl or etcdutl found" if host.runs else "")),
+        ("latency", _latency(host)),
+        ("defragmented", _defragmented(host, at)),
+        ("", "cannot read the data directory" if host.place is None and not stopped else ""),
+    ]
+    for label, text in rows:
+        if text:
+            yield from wrapped(f"  {label:<{_LABEL}}{text}", _LABEL + 2)
+
+
+def _expiry(host: EtcdHost, at: float) -> str:
+    end = host.certificate_expires
+    if end is None:
+        return ""
+    return f"(expires {day(end)}, in {ago(end - at)})" if end > at else f"(EXPIRED {day(end)}, {ago(at - end)} ago)"
+
+
+def _data(host: EtcdHost) -> str:
+    place = host.place
+    if place is None:
+        return ""
+    mount = "a mount point" if place.mount else f"on {place.disk.mount}"
+    free = f"{size(place.disk.free_bytes)} of {size(place.disk.size_bytes)} free"
+    return f"{place.path} ({size(place.size_bytes)}, {mount}, {free}; owner {place.owner}, mode {place.mode})"
+
+
+def _latency(host: EtcdHost) -> str:
+    latencies = [("health check", host.took_s), ("WAL fsync", host.sync_s), ("commit", host.commit_s)]
+    return ", ".join(f"{name} {value * 1000:.1f} ms" for name, value in latencies if value is not None)
+
+
+def _defragmented(host: EtcdHost, at: float) -> str:
+    if host.defragmented_at is not None:
+        return f"{ago(at - host.defragmented_at)} ago"
+    if not host.runs:
+        return ""
+    return f"{count(host.defragmented, 'time')} since etcd started" if host.defragmented else "not since etcd started"
+
+
+# ---- JSON -------------------------------------------------------------------------------------------------------
+
+
+class EtcdMemberShape(Shape, kw_only=True):
+    """A member in the cluster's list, with its status."""
+
+    id: str  # In hexadecimal, as etcd prints it.
+    name: str  # Empty until the member has started for the first time.
+    node: str  # The node or host of the member. Empty if it is unknown.
+    health: str  # The problem of this member. Empty if it is healthy.
+    learner: bool  # Whether it is a learner, which has no vote.
+    leader: bool  # Whether it reports itself as the leader.
+    version: str = ""  # The version of etcd. Empty if the member does not respond.
+    #: The version of the data format. Empty before etcd 3.6, and if the member does not respond.
+    storage_version: str = ""
+    peer_urls: list[str]  # The addresses for other members.
+    client_urls: list[str]  # The addresses for clients.
+    #: The size of the database. This and all following fields are null if the member does not respond.
+    db_size_bytes: int | None = None
+    #: The part of the database that is in use, and would remain after a defragmentation.
+    in_use_bytes: int | None = None
+    #: The size at which etcd refuses writes. If the member does not report it, this is etcd's default of 2 GiB.
+    quota_bytes: int | None
+    revision: int | None = None  # The revision of the keys.
+    raft_index: int | None = None  # The index of the raft log.
+    raft_term: int | None = None  # The raft term.
+
+
+class EtcdHostShape(Shape):
+    """A host with a member.
+
+    Paths are those from etcd's flags or environment. For a static pod, kubeadm mounts them at the same paths as on the
+    host.
+    """
+
+    node: str  # The node.
+    how: str  # How etcd runs: `static pod`, `service` or `process`; `stopped` if there is no process.
+    unit: str  # The systemd unit that starts etcd. Empty if there is none.
+    listen_client_urls: list[str]  # The addresses on which it listens for clients.
+    listen_peer_urls: list[str]  # The addresses on which it listens for other members.
+    cert_file: str  # The server certificate. This and the next five fields are empty if not set.
+    key_file: str  # The key of this certificate.
+    ca_file: str  # The CA for client certificates.
+    peer_cert_file: str  # The peer certificate.
+    peer_key_file: str  # The key of this certificate.
+    peer_ca_file: str  # The CA for peer certificates.
+    data_dir: str  # The data directory on the host.
+    wal_dir: str  # The directory of the write-ahead log. Empty if the log is in the data directory.
+    mount: bool  # Whether `dataDir` is a mount point.
+    free_bytes: int | None  # The free space of the disk. Null if the directory cannot be read.
+    size_bytes: int | None  # The size of the data directory. Null if it cannot be read.
+    tools: list[str]  # Which of `etcdctl` and `etcdutl` are installed, in etcd's container or on the host.
+    latency_s: float | None  # Seconds that a health check took.
+    sync_s: float | None  # Mean WAL fsync time in seconds since etcd started. Null if the metrics cannot be read.
+    #: Mean commit time in seconds since etcd started. Null if the metrics cannot be read.
+    commit_s: float | None
+    defragmented: str | None  # When this tool last defragmented the member. Null if it never did.
+    certificate_ends: str | None  # When the server certificate expires. Null if this is not known.
+
+
+class EtcdStatus(Document):
+    """The result of `etcd status`."""
+
+    read_at: str  # When the hosts were queried.
+    cluster: str  # The name of the cluster in kubeadm's configuration. Empty if the API server is down.
+    external: str  # The addresses that API servers use if etcd is on other machines, else empty.
+    alarms: list[str]  # Active alarms, such as `NOSPACE on member b369c18053cfcd8f`.
+    troubles: list[str]  # All other problems, including unreachable hosts. Free text.
+    #: The members in the cluster's list, by name, including external ones. Empty if no member responds.
+    members: list[EtcdMemberShape]
+    hosts: list[EtcdHostShape]  # The hosts that have a member, or the manifest or unit of one.
+
+
+def document(etcd: Etcd) -> EtcdStatus:
+    return build(
+        EtcdStatus,
+        etcd,
+        read_at=iso(etcd.at) or "",
+        alarms=etcd.facts.alarms,
+        troubles=[*_unreached(etcd), *etcd.troubles],
+        members=[_member_shape(etcd, m) for m in etcd.facts.members],
+        hosts=[_host_shape(host) for host in etcd.hosts.values() if host.how],
+    )
+
+
+def _member_shape(etcd: Etcd, member: Member) -> EtcdMemberShape:
+    status = etcd.facts.answered.get(member.id)
+    return build(
+        EtcdMemberShape,
+        member,
+        status,
+        id=f"{member.id:x}",
+        node=etcd.node_of(member),
+        health=etcd.facts.health_of(member),
+        leader=status is not None and status.leader == status.id,
+        quota_bytes=status.limit_bytes if status else None,
+    )
+
+
+def _host_shape(host: EtcdHost) -> EtcdHostShape:
+    flags, place = host.flags, host.place
+
+    def urls(name: str) -> list[str]:
+        return [url for url in flags.get(name, "").split(",") if url]
+
+    return build(
+        EtcdHostShape,
+        host,
+        unit=host.service.unit if host.service else "",
+        listen_client_urls=urls("listen-client-urls"),
+        listen_peer_urls=urls("listen-peer-urls"),
+        cert_file=flags.get("cert-file", ""),
+        key_file=flags.get("key-file", ""),
+        ca_file=flags.get("trusted-ca-file", ""),
+        peer_cert_file=flags.get("peer-cert-file", ""),
+        peer_key_file=flags.get("peer-key-file", ""),
+        peer_ca_file=flags.get("peer-trusted-ca-file", ""),
+        data_dir=place.path if place else flags.get("data-dir", ""),
+        wal_dir=flags.get("wal-dir", ""),
+        mount=bool(place and place.mount),
+        free_bytes=place.disk.free_bytes if place else None,
+        size_bytes=place.size_bytes if place else None,
+        tools=sorted(host.tools),
+        latency_s=host.took_s,
+        defragmented=iso(host.defragmented_at),
+        certificate_ends=iso(host.certificate_expires),
+    )

@@ -1,0 +1,106 @@
+"""Decide what on a host would make a restore or a member replacement fail after it has stopped etcd. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import Sections, define, sections
+from orchestrator.kube.expiry import of_certificate
+from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.shell import script
+from orchestrator.text import shorten
+
+#: The kubelet, the container runtime, and the certificates for the API server's health check. Arguments: `BINARIES`.
+PREREQUISITES = define("etcd-prerequisites", script(__file__, "describe_prerequisites.sh"), 60.0)
+
+#: The binaries that the scripts need to stop components and move etcd's data, apart from the most basic ones.
+_FOR_DATA = ("awk", "chown", "df", "find", "flock", "mountpoint", "nice", "stat", "sync", "systemctl")
+#: The health check of an API server needs one of these.
+_API_CLIENTS = ("kubectl", "curl")
+BINARIES = (*_FOR_DATA, *_API_CLIENTS)
+
+#: Errors of the health check that no data in etcd can cure. `Forbidden` is not among them: a restore brings RBAC back.
+#: Source: Go's crypto/x509; kubectl's messages; curl(1), exit codes 58, 60 and 77.
+_CLIENT_ERROR = re.compile(
+    r"x509: |tls: (bad|expired|unknown) certificate|Unauthorized|must be logged in|error loading config"
+    r"|curl: \((58|60|77)\)|returned error: 401"
+)
+_ERROR_CHARACTERS = 200
+
+
+@dataclass(frozen=True, slots=True)
+class PreflightFailure:
+    """Why a later step would fail."""
+
+    name: str  # such as `MissingBinary`
+    text: str
+    remedy: str
+
+
+def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[PreflightFailure]:
+    """Yield what prevents a run from restarting this host's components. `members` is etcd's size afterwards."""
+    node, parts = host.node, sections(answer)
+    if missing := [name for name in _FOR_DATA if name in _missing(parts)]:
+        yield PreflightFailure(
+            "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
+        )
+    has_static_pods = host.manifest is not None or (host.servers and "kube-apiserver" not in host.units)
+    if has_static_pods:
+        yield from _static_pod_obstacles(node, parts)
+    if host.certificate_expires is not None and host.certificate_expires <= now and host.how:
+        yield PreflightFailure("ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
+    # A single member is reached on loopback.
+    if host.certificate_mismatch and members > 1:
+        yield PreflightFailure("CertificateAddress", host.certificate_mismatch, host.renewal)
+
+
+def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[PreflightFailure]:
+    # Source: systemctl(1): a service is in `auto-restart` between a crash and its next start. A stopped one is fine.
+    for state in ("LoadState=masked", "LoadState=not-found", "SubState=auto-restart"):
+        if state in parts.text("kubelet").split():
+            text = f"the kubelet on {node} would not start static pods ({state})"
+            yield PreflightFailure("KubeletDown", text, f"on {node}: systemctl status kubelet; journalctl -u kubelet")
+    if not parts.text("runtimes"):
+        text = f"no container runtime is running on {node}"
+        yield PreflightFailure("RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
+
+
+def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> Iterator[PreflightFailure]:
+    """Yield why the health check of this host's API server can never pass. `error` is its result now, or ""."""
+    if not error:
+        return
+    parts = sections(answer)
+    expired = [section.words[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
+    cannot_check = f"the API server of {node} cannot be checked"
+    if set(_API_CLIENTS) <= _missing(parts):
+        yield PreflightFailure(
+            "MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl"
+        )
+    elif "no-kubeconfig" in parts:
+        path = parts["no-kubeconfig"][0].words[0]
+        remedy = f"copy an admin kubeconfig to {path} on {node}; the recovery set contains one"
+        yield PreflightFailure("NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
+    elif expired:
+        yield PreflightFailure(
+            "ExpiredCertificate",
+            f"certificates on {node} have expired: {', '.join(expired)}",
+            str(suggest.orchestrator("certificates renew")),
+        )
+    elif _CLIENT_ERROR.search(error):
+        yield PreflightFailure(
+            "ApiCheck",
+            f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}",
+            str(suggest.orchestrator("certificates")),
+        )
+
+
+def _missing(parts: Sections) -> set[str]:
+    return {section.words[0] for section in parts.get("missing", ())}
+
+
+def _has_expired(pem: str, now: float) -> bool:
+    expires_at = of_certificate(pem.encode())
+    return expires_at is not None and expires_at <= now

@@ -1,0 +1,295 @@
+"""Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and build the plan."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from orchestrator import suggest
+from orchestrator.accepting import accepted_names
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.kubeadm import cluster_name
+from orchestrator.commands.etcd.rebuild import plan as planner
+from orchestrator.commands.etcd.rebuild.encryption import require_keys_in_set
+from orchestrator.commands.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
+from orchestrator.commands.etcd.rebuild.steps import BringParams, MemberDataParams, is_plain
+from orchestrator.commands.etcd.restore.command import PreparedPlan, cleared_after_error
+from orchestrator.commands.etcd.restore.plan import RAISED, initial_cluster
+from orchestrator.commands.etcd.restore.summary import rebuild_summary
+from orchestrator.engine import runs
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import ApiError, ApiUnreachable, BadUsage, OrchestratorError, Refused, SnapshotInvalid
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.backups import recovery_archive
+from orchestrator.maintenance.backups.decryption import check as decryption
+from orchestrator.maintenance.backups.recovery_archive import RecoverySet
+from orchestrator.maintenance.backups.recovery_set import KUBELET, PKI, NewMember, kubelet_unit_warning, provider_id_for
+from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.maintenance.backups.steps import STAGING
+from orchestrator.maintenance.backups.take_snapshot import read_record
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.encryption import decrypt_to_memory
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.output.text import count
+
+_OTHER_CA = (
+    "the recovery set has a different CA than your kubeconfig. If it predates a CA replacement, the rebuild brings "
+    "the old CA back: workers will have to join again, and you will need the set's admin.conf"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    """A verified snapshot on this machine, as it is stored."""
+
+    file: str  # its path, relative to `default_directory()` or absolute
+    shown: str
+    record: Record | None
+    snapshot: Snapshot
+
+
+def prepare(
+    app: Connection,
+    library: Repository,
+    snapshot: str,
+    onto: Sequence[str],
+    recovery_set: Path | None,
+    say: Callable[[str], None],
+    *,
+    accept: Collection[str] = (),
+) -> PreparedPlan:
+    """Run all safety checks, and build the plan. No decrypted file is written to this machine's disk.
+
+    `onto` are the node names of the new machines. Without `recovery_set`, the set next to the snapshot is used.
+    """
+    accept = accepted_names(accept, (decryption.ACCEPT,))
+    name = runs.new_id(planner.KIND, app.clock.wall())
+    with cleared_after_error(name):
+        _refuse_if_cluster_answers(app, say)
+        say("Verifying the snapshot and the recovery set")
+        identities = tuple(path.expanduser().absolute() for path in library.identities)
+        source = _read_snapshot(library, snapshot, name, identities)
+        file, recovery = _read_recovery_set(library, recovery_set, source, name, identities)
+        members = _members(source, onto)
+        planes = [
+            ControlPlane(m.name, m.name, m.peer, recovery.info.data, m.address, provider_id_for(recovery.info, m.name))
+            for m in members
+        ]
+        _refuse_two_clusters(recovery, source.record)
+        warnings = _warnings(source, recovery, members)
+        if app.session.ca_sha256 not in ("", _ca_digest(recovery)):
+            warnings += (_OTHER_CA,)
+        if decryption.ACCEPT not in accept:
+            with _opened(default_directory() / source.file, source.record, identities) as path:
+                warnings += require_keys_in_set(recovery, path, trailer=library.trailer)
+        for member in members:  # raises if a file cannot be rewritten for this node
+            recovery_archive.pack_for_node(recovery, member, members, "/tmp")  # noqa: S108
+        app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in planes])
+        say(f"Checking {count(len(members), 'machine')}")
+        _check_machines(app, recovery, source, members, name)
+        upload = BringParams(
+            plan=name,
+            cluster_name=source.record.cluster if source.record else cluster_name(recovery.info.configuration),
+            set=file,
+            snapshot=source.file,
+            identities=tuple(str(path) for path in identities),
+            members=tuple((m.name, m.peer, m.address) for m in members),
+            size_bytes=source.snapshot.size_bytes,
+        )
+        token = f"rebuilt-{secrets.token_hex(8)}"
+        data = MemberDataParams(cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer)
+        plan = planner.rebuild(planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED)
+        summary = rebuild_summary(plan, source.shown, source.record, accepted=accept, now=app.clock.wall())
+        return PreparedPlan(name, plan, warnings, summary)
+
+
+def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> None:
+    say("Checking that the API is down")
+    try:
+        nodes = app.read_only.nodes()
+    except ApiUnreachable:
+        return
+    except ApiError as err:
+        raise Refused(
+            f"an API server responds ({err}), and --onto is only for a control plane that is gone",
+            remedy=suggest.orchestrator("etcd status"),
+        ) from err
+    raise Refused(
+        f"the API is up and lists {count(len(nodes), 'node')}, and --onto is only for a control plane that is gone",
+        remedy="to restore the cluster's state, remove --onto\n"
+        f"to replace a lost control plane node: {suggest.orchestrator('node add HOST --role control-plane')}",
+    )
+
+
+# ---- what is read here ------------------------------------------------------------------------------------------
+
+
+def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequence[Path]) -> _Source:
+    """Verify the snapshot. Download it first if it is at a destination."""
+    path = Path(wanted)
+    if "/" in wanted or path.is_file():
+        if not path.is_file():
+            raise BadUsage(
+                f"no such file: {wanted}", remedy=f"pass a file, or a name from `{suggest.orchestrator('etcd list')}`"
+            )
+        record, stored, shown = read_record(path), path.absolute(), path.name
+        file = str(stored)
+    else:
+        held = library.find(wanted)
+        if held.wrong:
+            raise SnapshotInvalid(
+                f"{held.url}: {held.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+            )
+        record, shown = held.record, held.record.name
+        file = f"{STAGING}/{name}{records.DATA}{record.data.file.partition(records.DATA)[2]}"
+        stored = default_directory() / file
+        stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        library.fetch(held.url, record.data, stored)
+    with _opened(stored, record, identities) as plain:
+        snapshot = examine(plain, trailer=library.trailer)
+    if record and record.sha256 != snapshot.sha256:
+        raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
+    return _Source(file, shown, record, snapshot)
+
+
+@contextmanager
+def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> Iterator[Path]:
+    """Yield the path of a stored snapshot, or of a decrypted copy in memory."""
+    if is_plain(stored):
+        yield stored
+        return
+    limit = record.size_bytes if record else recovery_archive.LIMIT_BYTES * 16
+    with decrypt_to_memory(stored, identities, limit) as memory:
+        yield Path(f"/dev/fd/{memory.fileno()}")
+
+
+def _read_recovery_set(
+    library: Repository, given: Path | None, source: _Source, name: str, identities: Sequence[Path]
+) -> tuple[str, RecoverySet]:
+    """Return the recovery set, and its file on this machine. Download it first if it is at a destination."""
+    record = source.record
+    if record and record.hosts:
+        raise Refused(
+            f"--onto only rebuilds kubeadm's etcd, but {source.shown} is from a service or an external etcd",
+            remedy="set up the hosts with their old addresses, certificates and units; then restore without --onto",
+        )
+    if given is not None:
+        stored = given.expanduser().absolute()
+        file = str(stored)
+    elif record is None or record.recovery is None:
+        raise BadUsage(
+            f"there is no recovery set next to {source.shown}",
+            remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
+        )
+    elif Path(source.file).is_absolute():
+        stored = Path(source.file).with_name(record.recovery.file)
+        file = str(stored)
+    else:
+        file = f"{STAGING}/{name}{records.RECOVERY}.zst.age"
+        stored = default_directory() / file
+        library.fetch(library.find(record.name).url, record.recovery, stored)
+    if not stored.is_file():
+        raise BadUsage(f"no such file: {stored}", remedy="pass the set with --recovery-set NAME.recovery.tar.zst.age")
+    with decrypt_to_memory(stored, identities, recovery_archive.LIMIT_BYTES) as memory:
+        return file, recovery_archive.read(memory, stored.name)
+
+
+def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
+    """Return the members to rebuild, with their names and addresses in the snapshot."""
+    known = {m.name: m for m in source.snapshot.members if m.peer_urls}
+    for name in onto:
+        if name not in known:
+            raise BadUsage(
+                f'invalid --onto "{name}": the snapshot has no etcd member with that name',
+                remedy=f"new machines need the old names: {', '.join(sorted(known))}",
+            )
+    return tuple(
+        NewMember(m.name, m.peer_urls[0], urlsplit(m.peer_urls[0]).hostname or "")
+        for m in (known[name] for name in dict.fromkeys(onto))
+    )
+
+
+# ---- safety checks ----------------------------------------------------------------------------------------------
+
+
+def _ca_digest(recovery: RecoverySet) -> str:
+    return hashlib.sha256(recovery.files[f"{PKI}/ca.crt"].content).hexdigest()
+
+
+def _refuse_two_clusters(recovery: RecoverySet, record: Record | None) -> None:
+    ca = _ca_digest(recovery)
+    if record and record.ca_sha256 and record.ca_sha256 != ca:
+        raise Refused(
+            f"the snapshot and the recovery set have different CAs: {record.ca_sha256[:16]}… and {ca[:16]}…",
+            remedy="use the recovery set that is stored next to the snapshot",
+        )
+
+
+def _check_machines(
+    app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[NewMember], plan: str
+) -> None:
+    """Refuse if a machine is in use, or does not match the recovery set."""
+    data, reader = recovery.info.data, app.reader
+    machines = run_all(
+        [m.name for m in members], lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data))
+    )
+    problems = [
+        f"{m.name}: {problem}"
+        for m in members
+        for problem in machine_problems(machines[m.name], recovery.info, m, source.snapshot.storage)
+    ]
+    if problems:
+        raise Refused(
+            "\n".join(problems),
+            remedy="use fresh machines with the old names, addresses and versions\n"
+            "to clean a former node, run `kubeadm reset` on it; to undo an earlier rebuild: "
+            f"{suggest.orchestrator('undo RUN')}",
+        )
+    if not recovery.info.restore_tool:
+        image = recovery.info.manifests["etcd"].image
+        run_all(list(machines), lambda node: restore_tool.require_for_image(reader, node, image))
+
+
+def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
+    names = {m.name for m in members}
+    warnings = [f"all control plane nodes get the manifests and settings of {recovery.info.node}"]
+    warnings += [
+        f"{m.name} is not rebuilt, but has a Node object: join it later, or run "
+        f"`{suggest.kubectl('delete node', m.name)}`"
+        for m in source.snapshot.members
+        if m.name not in names
+    ]
+    if recovery.info.kubelet_config != KUBELET[0]:
+        warnings.append(kubelet_unit_warning(recovery.info))
+    if source.record is None:
+        warnings.append("the snapshot has no record (.json) next to it, so it may not match the recovery set")
+    warnings += [f"the snapshot contains an alarm, which the rebuild clears: {a}" for a in source.snapshot.alarms]
+    return tuple(warnings)
+
+
+# ---- after a failure --------------------------------------------------------------------------------------------
+
+
+def describe_progress(app: Connection, plan: Plan) -> tuple[str, ...]:
+    """Describe the progress on each machine. An unreachable machine is left out, because the error reports it."""
+    lines = []
+    for step in plan.steps_of(BringParams):
+        with suppress(OrchestratorError):
+            host = parse_machine(step.node, app.reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
+            done = (
+                ("files installed", host.placed),
+                ("etcd's data restored", host.member),
+                ("kubelet running", host.kubelet_runs),
+            )
+            parts = [text for text, is_done in done if is_done] + [f"{name} running" for name in host.processes]
+            lines.append(f"{step.node}: {', '.join(parts) or 'nothing done'}")
+    return tuple(lines)

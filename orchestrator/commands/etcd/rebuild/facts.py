@@ -1,0 +1,127 @@
+"""Queries about a machine on which a control plane node is rebuilt, and their parsers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.errors import FactUnreadable
+from orchestrator.kube.versions import Skew, kubelet_skew, parse
+from orchestrator.maintenance.backups.recovery_set import NewMember, RecoverySetInfo
+from orchestrator.shell import script
+
+#: The state of a machine, and a rebuild's progress on it. Arguments: the plan's name and etcd's data directory.
+REBUILD = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
+
+#: Node objects with their condition, and how long ago each kubelet renewed its lease, from this host's own API server.
+#: No arguments.
+KUBELETS = define("kubelets", script(__file__, "list_kubelets.sh"), 30.0)
+
+
+# ---- machines ---------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class MachineState:
+    name: str
+    addresses: tuple[str, ...]
+    kubeadm: str  # the version; "" if it is not installed
+    kubelet: str
+    runtime: bool
+    kubectl: bool
+    occupied: tuple[str, ...]  # files and ports that show that the machine is in use
+    processes: tuple[str, ...]  # running control plane components
+    manifests: tuple[str, ...]  # static pods in the kubelet's directory
+    aside: tuple[str, ...]  # this plan's static pods, next to that directory
+    own: bool  # this plan has begun there
+    set: bool  # this plan has uploaded the recovery set
+    snapshot: bool  # this plan has uploaded the snapshot
+    placed: bool  # this plan has installed the files
+    member: bool  # etcd's data directory contains a member
+    ended: bool  # this plan has finished there
+    kubelet_runs: bool
+    others: tuple[str, ...]  # other rebuilds that started here and did not finish
+
+
+def parse_machine(node: str, answer: str) -> MachineState:
+    parts = sections(answer)
+    if "end" not in parts:
+        raise FactUnreadable(f"{node}: the output is incomplete", remedy=f"check {node}, then try again")
+
+    text = parts.text
+
+    def pods(name: str) -> tuple[str, ...]:
+        return tuple(sorted(w.removeprefix("./").removesuffix(".yaml") for w in text(name).split()))
+
+    return MachineState(
+        name=text("name").lower(),
+        addresses=tuple(text("addresses").split()),
+        kubeadm=text("kubeadm"),
+        kubelet=text("kubelet").removeprefix("Kubernetes "),
+        runtime="active" in text("runtime").split(),
+        kubectl=bool(text("kubectl")),
+        occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
+        processes=tuple(sorted({section.words[0] for section in parts.get("process", ())})),
+        manifests=pods("manifests"),
+        aside=pods("aside"),
+        **{name: name in parts for name in ("own", "set", "snapshot", "placed", "member", "ended")},
+        kubelet_runs=text("service") == "active",
+        others=tuple(text("others").split()),
+    )
+
+
+def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember, storage: str) -> tuple[str, ...]:
+    problems = [f"the machine is in use: found {item}" for item in host.occupied]
+    problems += [f"{program} is running" for program in host.processes]
+    if host.others:
+        problems.append(f"{', '.join(host.others)} did not finish there: resume or undo it")
+    if node.address not in host.addresses:
+        known = ", ".join(host.addresses) or "none"
+        problems.append(f"it needs {node.name}'s address {node.address}, but has {known}")
+    if host.name.partition(".")[0] != node.name.partition(".")[0] and not info.hostname_override:
+        problems.append(f"its hostname is {host.name or 'unknown'}, not {node.name}")
+    return (*problems, *_version_problems(host, info, storage))
+
+
+def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
+    server, etcd = info.manifests["kube-apiserver"], info.manifests["etcd"].version
+    wanted = server.version
+    kubeadm, stored = parse(host.kubeadm), parse(storage or "3.5.0")
+    if wanted is None:
+        yield f"cannot determine the version of the recovery set's API server, {server.image}"
+        return
+    if kubeadm is None or kubeadm.line != wanted.line:
+        yield f"kubeadm is {host.kubeadm or 'not installed'}, but the recovery set is from {wanted}"
+    if parse(host.kubelet) is None or kubelet_skew(host.kubelet, str(wanted)) is not Skew.WITHIN:
+        yield f"the kubelet is {host.kubelet or 'not installed'}, but the recovery set is from {wanted}"
+    if not host.kubectl:
+        yield "kubectl is not installed"
+    if not host.runtime:
+        yield "neither containerd nor CRI-O is running"
+    if etcd is not None and stored is not None and etcd.line < stored.line:
+        yield f"the recovery set's etcd {etcd} cannot read a snapshot with storage version {storage}"
+
+
+# ---- kubelets ---------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class KubeletHeartbeat:
+    """The state of a node in the API."""
+
+    name: str
+    age_s: int | None  # seconds since its kubelet renewed its Lease; None if it never did
+    ready: bool
+    why: str  # the message of that condition
+
+
+def parse_heartbeats(answer: str) -> tuple[KubeletHeartbeat, ...] | None:
+    parts = sections(answer)
+    if "end" not in parts:
+        return None
+    ages = {lease.words[0]: int(lease.words[1]) for lease in parts.get("lease", ()) if lease.words[1:]}
+    return tuple(
+        KubeletHeartbeat(node.words[0], ages.get(node.words[0]), "True" in node.words[1:], node.text.strip())
+        for node in parts.get("node", ())
+    )

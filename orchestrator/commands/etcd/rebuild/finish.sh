@@ -1,0 +1,12 @@
+# Source: kubeadm, `init phase kubelet-finalize`: the kubelet's kubeconfig was created with a certificate that expires in
+# a year. From now on it points to the certificate that the kubelet renews.
+. ./commands/etcd/rebuild/machine.sh
+own "$mark"
+n=0
+while grep -q '^rotateCertificates: true' /var/lib/kubelet/config.yaml &&
+  [ ! -e /var/lib/kubelet/pki/kubelet-client-current.pem ]; do
+  n=$((n + 1)); [ "$n" -lt 120 ] || { echo "the kubelet got no client certificate: check its log" >&2; exit 6; }
+  sleep 0.5
+done
+(umask 022; kubeadm init phase kubelet-finalize all --config="$config") >&2
+sync -f /etc/kubernetes; : > "$mark/ended"

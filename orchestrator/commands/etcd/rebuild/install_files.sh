@@ -1,0 +1,42 @@
+# $1 … files that kubeadm recreates
+# Source: kubeadm's documentation, "kubeadm init phase": with the CAs in place, it creates the certificates that they
+# sign. It rejects half of a key pair, which a killed kubeadm leaves behind. A kubelet without its settings restarts in a
+# loop, and must not start with only some of them. It runs every manifest in its directory, so the manifests are kept
+# next to it for now.
+. ./at_exit.sh; . ./commands/etcd/rebuild/machine.sh
+own "$mark"
+at_exit 'rm -rf -- "$here/files/host"'
+systemctl stop kubelet 2> /dev/null || true
+made() {
+  [ ! -d "$1" ] || return 0
+  made "$(dirname -- "$1")"
+  case $1 in
+    /etc/kubernetes | /etc/kubernetes/pki | /etc/kubernetes/pki/etcd | "$pods" | /var/lib) mode=755 ;;
+    *) mode=700 ;;
+  esac
+  echo "$1" >> "$mark/directories"; mkdir -m "$mode" -- "$1"
+}
+rm -rf -- "$here/files"; mkdir -m 700 "$here/files"
+tar --extract --file="$here/set.tar" --directory="$here/files" --same-owner --same-permissions --numeric-owner
+cd "$here/files/host" || exit
+find . -type f | sed 's/^\.//' > "$here/files/list"
+while read -r file; do
+  if ! grep -qxF -e "$file" "$mark/files"; then
+    if [ -e "$file" ]; then mkdir -p -- "$mark/before${file%/*}"; cp -a -- "$file" "$mark/before$file"; fi
+    echo "$file" >> "$mark/files"; sync -d -- "$mark/files"
+  fi
+  made "${file%/*}"
+  cp -a -- ".$file" "$file.orchestrator"; mv -f -- "$file.orchestrator" "$file"
+done < "$here/files/list"
+made "$pods"
+rm -f -- /etc/kubernetes/*.conf "$@"
+(umask 022; kubeadm init phase certs all --config="$config" && kubeadm init phase kubeconfig all --config="$config") >&2
+if command -v ctr > /dev/null; then
+  ctr --namespace k8s.io images ls -q > "$here/files/images"
+  for image in $(sed -n 's/^ *\(- \)\{0,1\}image: *//p' "$aside"/*.yaml | tr -d '"'); do
+    grep -qxF -e "$image" "$here/files/images" || { kubeadm config images pull --config="$config" >&2; break; }
+  done
+fi
+! command -v restorecon > /dev/null || restorecon -R /etc/kubernetes /var/lib/kubelet
+flush_installed; : > "$mark/placed"
+rm -f -- "$here/set.tar"

@@ -1,0 +1,70 @@
+"""Plans that rebuild control plane nodes on new machines, and undo the rebuild."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from orchestrator.commands.etcd.rebuild import steps
+from orchestrator.commands.etcd.restore.plan import FILE_S, ControlPlaneBuilder
+from orchestrator.engine.plan import Plan, Previous, Step
+from orchestrator.maintenance.backups.steps import UnstageParams
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+
+KIND = "rebuild"
+#: Seconds to send a large snapshot over a slow link, to pull images, and to restore.
+UPLOAD_S = 3600.0
+INSTALL_S = 1200.0
+DATA_S = 1800.0
+KUBELET_S = 120.0
+NODES_S = 300.0
+UNDO_S = 300.0
+
+
+def rebuild(
+    planes: Sequence[ControlPlane],
+    upload: steps.BringParams,
+    data: steps.MemberDataParams,
+    *,
+    snapshot: str,
+    revision: int,
+) -> Plan:
+    """Prepare each machine independently; then start etcd everywhere, then the API servers, then their clients.
+
+    `snapshot` is the name to display. `revision` is what the members must reach afterwards.
+    """
+    build = ControlPlaneBuilder(upload.plan, planes)
+
+    def prepare(node: str) -> Iterator[Step[Any]]:
+        yield build.step(node, upload, UPLOAD_S)
+        yield build.step(node, steps.PlaceParams(), INSTALL_S)
+        yield build.step(node, data, DATA_S)
+        yield build.step(node, steps.StartKubeletParams(), KUBELET_S)
+
+    build.wave(*(prepare(plane.name) for plane in planes))
+    build.start_all(revision)
+    build.on_members(steps.FinishRebuildParams(), KUBELET_S)
+    build.on_first(steps.WaitForNodesParams(planes=tuple(plane.name for plane in planes)), NODES_S)
+    build.clean_up()
+    return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
+    uploads = list(plan.steps_of(steps.BringParams))
+    if not any(step.id in previous for step in uploads):
+        return Plan("release", f"release {run}", ())
+    first = uploads[0].params
+    planes = tuple(ControlPlane(s.node, "", "", s.params.data, s.params.address, s.params.provider) for s in uploads)
+    build = ControlPlaneBuilder(first.plan, planes, of_run=run)
+    started = any(step.id in previous for step in plan.steps_of(StartParams))
+    removal = steps.UndoRebuildParams(keep=started, cluster_name=first.cluster_name)
+
+    def remove(node: str) -> Iterator[Step[Any]]:
+        yield build.step(node, removal, UNDO_S)
+        yield build.step(node, TidyParams(), FILE_S)
+
+    build.wave(*(remove(plane.name) for plane in planes))
+    build.on_first(UnstageParams(), FILE_S)
+    return build.plan("release", f"release {run}")

@@ -1,0 +1,21 @@
+# $1 … the member and its cluster, as restore_snapshot.sh
+# All members are restored from one snapshot, each under its own name, with one token. So they are one cluster when they
+# start.
+. ./at_exit.sh; . ./commands/etcd/rebuild/machine.sh; . ./maintenance/etcd/restore_tool.sh; . ./maintenance/etcd/restore_snapshot.sh
+own "$mark"
+[ ! -e "$data/member" ] || exit 0
+! runs etcd || { echo "etcd runs" >&2; exit 6; }
+# shellcheck disable=SC2174  # the mode is for the data directory's parent only
+mkdir -p -m 755 -- "$(dirname -- "$data")"
+at_exit packed
+find_restore_tool "$(image_in "$(manifest_of etcd)")" "$here/files/tools"
+require_restore_tool
+restore_snapshot "$restore_tool" "$stage" "$here/snapshot.db" "$@"
+! command -v restorecon > /dev/null || restorecon -R "$stage"
+sync -f -- "$stage"
+if mountpoint -q "$data"; then mv -- "$stage/member" "$data/member"; rm -rf -- "$stage"; else
+  [ ! -d "$data" ] || rmdir -- "$data"
+  mv -- "$stage" "$data"
+fi
+chmod 700 "$data"; sync -f -- "$data"
+rm -f -- "$here/snapshot.db"

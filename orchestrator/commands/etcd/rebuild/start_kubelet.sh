@@ -1,0 +1,5 @@
+. ./commands/etcd/rebuild/machine.sh
+own "$mark"
+systemctl daemon-reload
+systemctl enable --quiet kubelet
+systemctl restart kubelet

@@ -1,0 +1,289 @@
+"""Steps that turn a fresh machine into a control plane node, from a recovery set and a snapshot, and undo that."""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import IO, Any
+
+from orchestrator import suggest
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD, parse_heartbeats, parse_machine
+from orchestrator.commands.etcd.restore.steps import RestoredMemberParams
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import STATE
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.backups import recovery_archive
+from orchestrator.maintenance.backups.recovery_archive import RecoverySet
+from orchestrator.maintenance.backups.recovery_set import SIGNED, NewMember
+from orchestrator.maintenance.components.static_pod_steps import HostParams, HostStep
+from orchestrator.maintenance.storage.encryption import decrypt_to_memory
+from orchestrator.shell import script
+
+SEND_S = 1800.0
+#: A kubelet with an older lease is not running. Source: it renews its lease every 10 s.
+HEARTBEAT_S = 40
+#: How long surviving workers may take to find the API server. Source: client-go's pauses grow to 30 s; seen: 55 s.
+WORKERS_S = 75.0
+PAUSE_S = 1.0
+
+
+class MachineParams(HostParams, frozen=True):
+    LOCK = "host"
+
+
+class MachineStep(HostStep):
+    """A step that runs a script on one new machine; the script needs machine.sh."""
+
+    undo_hint = "; or undo the run, which removes what it installed"
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        host = parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
+        return {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(host).items()}
+
+    def places(self, params: Any) -> tuple[str, ...]:
+        return params.plan, params.data
+
+
+class BringParams(MachineParams, frozen=True, kw_only=True):
+    ACTION = "rebuild.bring"
+    CONFIRMED = True
+
+    set: str  # the recovery set as it is stored, on this machine
+    snapshot: str  # the snapshot as it is stored, on this machine
+    identities: tuple[str, ...]  # files that decrypt both
+    members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
+    size_bytes: int  # the size of the decrypted snapshot
+    name: str = ""
+    peer: str = ""
+
+
+class BringFiles(MachineStep):
+    """Claim a fresh machine, and send it the snapshot and its part of the recovery set."""
+
+    params = BringParams
+    shell = script(__file__, "claim_machine.sh")
+
+    def __init__(self) -> None:
+        self._sets: dict[str, RecoverySet] = {}
+        self._snapshots: dict[str, IO[bytes]] = {}
+        self._mutex = threading.Lock()
+
+    def decide(self, facts: Facts, step: Step[BringParams], previous: Previous) -> Decision:
+        if facts["own"]:
+            complete = (facts["set"] or facts["placed"]) and (facts["snapshot"] or facts["member"])
+            return Done("sent") if complete else Needed("send the recovery set and the snapshot")
+        used = [*facts["occupied"], *(f"a running {name}" for name in facts["processes"])]
+        if used:
+            return Blocked(
+                f"{step.node} is in use: found {', '.join(used)}",
+                f"check that it is the right machine; to clean it, run `kubeadm reset` on {step.node}",
+            )
+        return Needed("send the recovery set and the snapshot to a fresh machine")
+
+    def apply(self, writer: ClusterWriter, step: Step[BringParams], facts: Facts, run: StepContext) -> None:
+        p, directory = step.params, f"{STATE}/{step.params.plan}"
+        super().apply(writer, step, facts, run)
+        if not (facts["set"] or facts["placed"]):
+            members = [NewMember(*member) for member in p.members]
+            own = next(m for m in members if m.name == p.name)
+            manifests = f"/etc/kubernetes/orchestrator-{p.plan}"
+            packed = recovery_archive.pack_for_node(self._set(writer, step), own, members, manifests)
+            run.guard()
+            host = writer.host(step.node)
+            host.write(f"{directory}/set.tar", packed, mode=0o600, owner="root:root", timeout_s=SEND_S)
+        if not (facts["snapshot"] or facts["member"]):
+            path = self._snapshot(writer, step)
+            run.guard()
+            host = writer.host(step.node)
+            host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
+        writer.host(step.node)
+
+    def _set(self, writer: ClusterWriter, step: Step[BringParams]) -> RecoverySet:
+        """Return the recovery set. A process decrypts it once."""
+        name, identities = step.params.set, [Path(path) for path in step.params.identities]
+        with self._mutex:
+            if name not in self._sets:
+                limit = recovery_archive.LIMIT_BYTES
+                with decrypt_to_memory(_local_file(writer, name), identities, limit) as memory:
+                    self._sets[name] = recovery_archive.read(memory, name)
+            return self._sets[name]
+
+    def _snapshot(self, writer: ClusterWriter, step: Step[BringParams]) -> Path:
+        """Return the stored file if it is plain, else a decrypted copy in memory that lasts as long as the process."""
+        name, identities = step.params.snapshot, [Path(path) for path in step.params.identities]
+        stored = _local_file(writer, name)
+        if is_plain(stored):
+            return stored
+        with self._mutex:
+            if name not in self._snapshots:
+                self._snapshots[name] = decrypt_to_memory(stored, identities, step.params.size_bytes)
+                weakref.finalize(self, self._snapshots[name].close)
+            return Path(f"/dev/fd/{self._snapshots[name].fileno()}")
+
+
+def is_plain(stored: Path) -> bool:
+    """Return whether a file is neither compressed nor encrypted, judging by its name."""
+    return not {".zst", ".age"} & set(stored.suffixes[-2:])
+
+
+def _local_file(writer: ClusterWriter, name: str) -> Path:
+    path = writer.local_file(name)
+    if path is None:
+        raise FactUnreadable(f"{name} is missing", remedy="put it back, or start a new rebuild")
+    return path
+
+
+class PlaceParams(MachineParams, frozen=True):
+    ACTION = "rebuild.place"
+
+
+class PlaceFiles(MachineStep):
+    """Install the files of the recovery set, and let kubeadm create the node's own. Nothing runs yet."""
+
+    params = PlaceParams
+    shell = script(__file__, "install_files.sh")
+
+    def decide(self, facts: Facts, step: Step[PlaceParams], previous: Previous) -> Decision:
+        return Done("installed") if facts["placed"] else Needed("also creates new certificates and kubeconfigs")
+
+    def words(self, step: Step[PlaceParams], facts: Facts) -> Sequence[str]:
+        return SIGNED
+
+
+class MemberDataParams(RestoredMemberParams, frozen=True):
+    ACTION = "rebuild.data"
+    LOCK = "host"
+
+
+class RestoreMemberData(MachineStep):
+    """Restore the snapshot into etcd's data directory, as a new member."""
+
+    params = MemberDataParams
+    shell = script(__file__, "restore_data.sh")
+
+    def decide(self, facts: Facts, step: Step[MemberDataParams], previous: Previous) -> Decision:
+        """Done when there is data, because the machine had none before."""
+        return Done("restored") if facts["own"] and facts["member"] else Needed(f"restore into {step.params.data}")
+
+    def words(self, step: Step[MemberDataParams], facts: Facts) -> Sequence[str]:
+        return step.params.words
+
+
+class StartKubeletParams(MachineParams, frozen=True):
+    ACTION = "rebuild.kubelet"
+
+
+class StartKubelet(MachineStep):
+    """Start the kubelet, now and at each boot. It has no static pods yet."""
+
+    params = StartKubeletParams
+    shell = script(__file__, "start_kubelet.sh")
+
+    def decide(self, facts: Facts, step: Step[StartKubeletParams], previous: Previous) -> Decision:
+        """Done when its service is active: it was stopped before its settings were installed."""
+        return Done("running") if facts["placed"] and facts["kubelet_runs"] else Needed("start the kubelet")
+
+
+class FinishRebuildParams(MachineParams, frozen=True):
+    ACTION = "rebuild.finish"
+
+
+class FinishRebuild(MachineStep):
+    """Point the kubelet's kubeconfig to the certificate that the kubelet renews."""
+
+    params = FinishRebuildParams
+    shell = script(__file__, "finish.sh")
+
+    def decide(self, facts: Facts, step: Step[FinishRebuildParams], previous: Previous) -> Decision:
+        return Done("enabled") if facts["ended"] else Needed("switch to the certificate that the kubelet renews")
+
+
+class UndoRebuildParams(MachineParams, frozen=True, kw_only=True):
+    ACTION = "rebuild.undo"
+
+    keep: bool  # etcd ran on the data, so it is moved aside
+
+
+class UndoRebuild(MachineStep):
+    """Remove everything that the rebuild installed."""
+
+    params = UndoRebuildParams
+    shell = script(__file__, "undo.sh")
+
+    def decide(self, facts: Facts, step: Step[UndoRebuildParams], previous: Previous) -> Decision:
+        if not facts["own"]:
+            return Done("nothing is left to remove")
+        kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
+        return Needed(f"remove what the rebuild installed{kept}")
+
+    def words(self, step: Step[UndoRebuildParams], facts: Facts) -> Sequence[str]:
+        return ("yes" if step.params.keep else "no",)
+
+
+class WaitForNodesParams(MachineParams, frozen=True, kw_only=True):
+    ACTION = "rebuild.nodes"
+
+    planes: tuple[str, ...]  # the names of the control plane nodes
+
+
+class WaitForNodes:
+    """Wait until all control plane nodes are Ready, and for the kubelets of surviving workers."""
+
+    params = WaitForNodesParams
+
+    only_waits = True
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._waited: set[str] = set()
+
+    def probe(self, reader: ClusterReader, step: Step[WaitForNodesParams]) -> Facts:
+        heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
+        if heartbeats is None:
+            return {"wrong": ["the API server does not list nodes yet"], "silent": [], "heard": 0}
+        planes = step.params.planes
+        # Restored Node objects show as Ready, so each kubelet has to renew its lease.
+        silent = [h.name for h in heartbeats if h.age_s is None or h.age_s > HEARTBEAT_S]
+        wrong = [f"{name} has no Node object" for name in planes if name not in {h.name for h in heartbeats}]
+        wrong += [f"no heartbeat from {name} yet" for name in silent if name in planes]
+        wrong += [
+            f"{h.name} is not Ready: {h.why}"
+            for h in heartbeats
+            if h.name in planes and h.name not in silent and not h.ready
+        ]
+        workers = [name for name in silent if name not in planes]
+        return {"wrong": wrong, "silent": workers, "heard": len(heartbeats) - len(silent)}
+
+    def decide(self, facts: Facts, step: Step[WaitForNodesParams], previous: Previous) -> Decision:
+        if not previous:
+            return Needed("including those of surviving workers")
+        if facts["wrong"]:
+            return Needed("; ".join(facts["wrong"]), again=True)
+        if facts["silent"] and step.id not in self._waited:
+            return Needed(f"no heartbeat from {', '.join(facts['silent'])} yet", again=True)
+        return Done(_without_heartbeat(facts["silent"]) or f"{facts['heard']} kubelets are running")
+
+    def apply(self, writer: ClusterWriter, step: Step[WaitForNodesParams], facts: Facts, run: StepContext) -> None:
+        start, silent = self._clock.now(), facts["silent"]
+        if facts["wrong"] or not silent:
+            return
+        while silent and self._clock.now() - start < WORKERS_S:
+            run.guard()
+            self._clock.sleep(PAUSE_S)
+            writer.host(step.node)
+            silent = self.probe(writer, step)["silent"]
+        self._waited.add(step.id)
+        if silent:
+            run.emit("rebuild.silent", level="warning", why=_without_heartbeat(silent))
+
+
+def _without_heartbeat(silent: Sequence[str]) -> str:
+    if not silent:
+        return ""
+    return f"no heartbeat from {', '.join(silent)}; if permanently gone, run: {suggest.kubectl('delete node', *silent)}"

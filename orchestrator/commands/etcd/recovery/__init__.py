@@ -1,0 +1,1 @@
+"""The command line of `etcd restore`, `etcd replace-member` and `etcd cleanup`."""

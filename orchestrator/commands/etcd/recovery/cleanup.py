@@ -1,0 +1,55 @@
+"""Prepare `etcd cleanup`: delete the old data that a restore or a member replacement kept."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.etcd.replace_member import plan as replacements
+from orchestrator.commands.etcd.restore import plan as restores
+from orchestrator.commands.etcd.restore.steps import ForgetParams
+from orchestrator.engine import journal, runs
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import BadUsage, Refused
+
+_PLANNERS = {restores.KIND: restores.confirm, replacements.KIND: replacements.confirm}
+#: The kinds of runs that keep old data.
+KINDS = tuple(_PLANNERS)
+
+
+def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> Plan:
+    """Return the plan that deletes a run's old data, and switch to its cluster. Refuse a run that has not succeeded."""
+    run = journal.read(runs.directory(runs.resolve(name)))
+    if run.plan.kind not in kinds:
+        commands = " or ".join(f"`etcd {kind}`" for kind in kinds)
+        raise BadUsage(
+            f"{run.run} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
+        )
+    if run.last == "released":
+        raise Refused(
+            f"{run.run} was undone, so its old data is in use again",
+            remedy=f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
+        )
+    if not run.ended:
+        raise Refused(
+            f"{run.run} has not finished, so its old data is still needed",
+            remedy=f"finish it first: {suggest.orchestrator('resume', run.run)}",
+        )
+    app.use_cluster_of_run(run)
+    return _PLANNERS[run.plan.kind](run.run, run.plan)
+
+
+def summary(plan: Plan, cluster: str) -> str:
+    """Return the text above the confirmation."""
+    lines = [f"Cluster {cluster}: {plan.title}", f"  Nodes: {', '.join(plan.nodes()) or 'none'}"]
+    if any(plan.steps_of(ForgetParams)):
+        lines.append("Afterwards, the restore can no longer be undone.")
+    return "\n".join([*lines, ""])
+
+
+def result_text(plan: Plan, *, has_run: bool) -> str:
+    """Return the last line of a cleanup."""
+    if not has_run:
+        return "There is no old etcd data to delete."
+    return f"Deleted the old etcd data on {', '.join(plan.nodes())}."

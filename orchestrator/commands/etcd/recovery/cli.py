@@ -1,0 +1,320 @@
+"""`etcd restore`, `etcd replace-member` and `etcd cleanup`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import PATIENCE_S, Common, DryRunChoice, From, Identity, Output, RunId, Snapshot, Trailer
+from orchestrator.cli.output import discard, say, warn
+from orchestrator.cluster.connection import DryRun
+from orchestrator.commands.etcd.rebuild import command as rebuilds
+from orchestrator.commands.etcd.recovery import cleanup as cleanups
+from orchestrator.commands.etcd.replace_member import command as replacements
+from orchestrator.commands.etcd.replace_member import plan as member_planner
+from orchestrator.commands.etcd.replace_member.output import result_text
+from orchestrator.commands.etcd.restore import command as restores
+from orchestrator.commands.etcd.restore import output as report
+from orchestrator.commands.etcd.restore import plan as planner
+from orchestrator.commands.etcd.restore import verify
+from orchestrator.errors import BadUsage, Interrupted, Locked, OrchestratorError
+from orchestrator.maintenance.backups.repository import Repository
+from orchestrator.operations import App, RunOutcome
+from orchestrator.output import bodies
+from orchestrator.text import elapsed
+
+#: The part of a hint from the first clause that mentions `resume`.
+_RESUME = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b.*", re.DOTALL)
+_REBUILD, _ADVANCED = "Rebuild on new machines", "Advanced"
+
+
+class DataDirMode(StrEnum):
+    """Where the restored data goes."""
+
+    SWAP = "swap"
+    NEW_PATH = "new-path"
+
+
+@command(
+    "orchestrator etcd restore last --dry-run",
+    "orchestrator etcd restore last --from s3://backups/prod -i key.txt",
+    "orchestrator etcd restore cp-1:/opt/snapshot.db",
+    "orchestrator etcd restore last -i key.txt --onto cp-1 --onto cp-2 --onto cp-3",
+    ssh=True,
+    changes=True,
+    exits={40: "The snapshot is missing, damaged, or cannot be decrypted"},
+)
+def restore(
+    snapshot: Snapshot = "",
+    source: From = None,
+    identity: Identity = None,
+    skip_nodes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--skip-node",
+            "--dead",
+            metavar="NODE",
+            help="Restore without this control plane node, which is permanently gone. Can be repeated.",
+        ),
+    ] = None,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--accept",
+            metavar="NAME",
+            help="Override a safety check: OtherCluster, OneMemberLost, UndecryptableData or FailedPreflight. Can be "
+            "repeated.",
+        ),
+    ] = None,
+    onto: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--onto",
+            metavar="NODE",
+            rich_help_panel=_REBUILD,
+            help="Rebuild this control plane node on a new machine. Can be repeated.",
+        ),
+    ] = None,
+    recovery_set: Annotated[
+        Path | None,
+        typer.Option(
+            "--recovery-set",
+            metavar="FILE",
+            rich_help_panel=_REBUILD,
+            show_default="the one next to the snapshot",
+            help="The recovery set for --onto.",
+        ),
+    ] = None,
+    trailer: Trailer = True,
+    mode: Annotated[
+        DataDirMode,
+        typer.Option(
+            "--data-dir-mode",
+            metavar="MODE",
+            rich_help_panel=_ADVANCED,
+            help="swap: replace the data directory, and keep the old one. new-path: restore into a new directory.",
+        ),
+    ] = DataDirMode.SWAP,
+    data_dir: Annotated[
+        str,
+        typer.Option(
+            "--data-dir",
+            metavar="PATH",
+            rich_help_panel=_ADVANCED,
+            show_default=restores.NEW_PATH,
+            help="The directory for --data-dir-mode new-path.",
+        ),
+    ] = "",
+    confirm: Annotated[
+        str, typer.Option("--confirm", metavar="RUN", hidden=True, help="The old name of `etcd cleanup RUN`.")
+    ] = "",
+    *,
+    common: Common,
+) -> None:
+    """Restore etcd from a snapshot, on all control plane nodes at once.
+
+    Everything written after the snapshot is lost. The API is down during the restore, usually less than a minute. Pods
+    keep running. The restore also works while the API server is down.
+
+    The snapshot is verified and tested before anything stops. If a step fails before etcd has started again, the
+    restore is undone automatically. The old data is kept, so `orchestrator undo RUN` works until you run
+    `orchestrator etcd cleanup RUN`.
+
+    If all control plane nodes are gone, --onto rebuilds them from the recovery set, on new machines with the same names
+    and addresses.
+    """
+    app = application(common, patience_s=PATIENCE_S)
+    if bool(snapshot) == bool(confirm):
+        problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
+        raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`")
+    if confirm:
+        _delete_old_data(app, confirm, common.output, kinds=[planner.KIND])
+        return
+    if data_dir and mode is DataDirMode.SWAP:
+        raise BadUsage(
+            "--data-dir needs --data-dir-mode new-path", remedy="add that flag", with_flags=["--data-dir-mode new-path"]
+        )
+    library = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    if onto or recovery_set:
+        if not onto:
+            raise BadUsage("--recovery-set needs --onto", remedy="add --onto NODE for each new machine")
+        if skip_nodes:
+            raise BadUsage(
+                "--onto cannot be combined with --skip-node",
+                remedy="remove --skip-node: only the nodes that you pass with --onto are rebuilt",
+            )
+        rebuild = rebuilds.prepare(app, library, snapshot, onto, recovery_set, say, accept=accept or ())
+        _rebuild(app, rebuild, common.output)
+        return
+    options = restores.RestoreOptions(
+        name=snapshot,
+        dead=tuple(skip_nodes or ()),
+        accept=tuple(accept or ()),
+        target=(data_dir or restores.NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
+    )
+    prepared = restores.prepare(app, library, options, say, drill=common.dry_run is DryRunChoice.NONE)
+    _announce(app, prepared)
+    outcome = perform.run_plan_or_clean_up(
+        app,
+        prepared.plan,
+        summary=prepared.summary_for(app.cluster_label),
+        clear=partial(restores.clear, prepared.name),
+        failed=partial(undo_failed_restore, app),
+    )
+    more, text = _report(app, outcome, took_s=outcome.took_s) if outcome.run else ({}, "")
+    perform.finish(app, outcome, common.output, "restored", more=more, table=text)
+
+
+def _announce(app: App, prepared: restores.PreparedPlan) -> None:
+    """Print the warnings. A dry run, which asks for no confirmation, also gets the summary here."""
+    for warning in prepared.warnings:
+        warn(f"warning: {warning}")
+    if app.settings.dry_run is not DryRun.NONE:
+        say(prepared.summary_for(app.cluster_label))
+
+
+@command(
+    "orchestrator etcd cleanup last --dry-run",
+    "orchestrator etcd cleanup restore-20270115-1000-7f3a",
+    ssh=True,
+    changes=True,
+)
+def cleanup(run: RunId, *, common: Common) -> None:
+    """Delete the old etcd data that `etcd restore` or `etcd replace-member` kept.
+
+    Run this once you have checked the cluster. Afterwards, the restore can no longer be undone. Snapshots are not
+    deleted.
+    """
+    _delete_old_data(application(common, patience_s=PATIENCE_S), run, common.output, kinds=cleanups.KINDS)
+
+
+def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
+    """Delete the old data of a run of one of these kinds, show the result, and exit with its code."""
+    plan = cleanups.cleanup_plan(app, run, kinds)
+    outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
+    if app.settings.dry_run is DryRun.NONE:
+        verify.forget(app, plan)
+    text = "" if outcome.exit_code else cleanups.result_text(plan, has_run=bool(outcome.run))
+    perform.finish(app, outcome, output, "confirmed", shown="cleaned up", table=text)
+
+
+def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
+    """Rebuild lost control plane nodes on new machines."""
+    _announce(app, prepared)
+
+    def add_progress(err: OrchestratorError) -> None:
+        for line in rebuilds.describe_progress(app, prepared.plan):
+            err.add_note(line)
+
+    clear = partial(restores.clear, prepared.name)
+    outcome = perform.run_plan_or_clean_up(
+        app, prepared.plan, summary=prepared.summary_for(app.cluster_label), clear=clear, failed=add_progress
+    )
+    lines = [
+        f"Rebuilt {', '.join(prepared.plan.nodes())} in {elapsed(outcome.took_s)}. The API is up.",
+        f"To check etcd: {suggest.orchestrator('etcd status')}",
+        f"To erase these machines again: {suggest.orchestrator('undo', outcome.run)}",
+    ]
+    perform.finish(app, outcome, output, "rebuilt", table="\n".join(lines) if outcome.run else "")
+
+
+def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
+    """Return what a resumed restore adds to its result: the JSON fields, the text, and the exit code."""
+    if not outcome.run or not shown:
+        return {}, "", 0
+    return *_report(app, outcome), 0
+
+
+def _report(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> tuple[dict[str, Any], str]:
+    cluster = verify.inspect_cluster(app, outcome.run, outcome.plan, discard if app.settings.quiet else say)
+    return {"restore": bodies.body(cluster)}, report.text(cluster, took_s=took_s)
+
+
+def resume(app: App, run: str, continue_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume a restore with `continue_run`. If it fails early, undo it."""
+    try:
+        return continue_run(run)
+    except OrchestratorError as err:
+        undo_failed_restore(app, err)
+        raise
+
+
+def undo_failed_restore(app: App, err: OrchestratorError) -> None:
+    """Undo a new or resumed restore that failed before etcd started on the restored data, and note that in the error.
+
+    A restore that the user stopped, or that another process is running, is left alone. If the undo fails, the error
+    still offers the commands to resume and undo the run.
+    """
+    if not err.run or isinstance(err, Interrupted | Locked):
+        return
+    try:
+        if restores.failed_early(err.run):
+            say("The restore failed before etcd started on the restored data. Undoing it.")
+            app.settings = replace(app.settings, yes=True)
+            app.undo(err.run, on_preview=lambda _: None)
+            err.run = ""
+            err.add_note("the restore was undone: the cluster has its old data")
+            if (resume := _RESUME.search(err.remedy)) is not None:
+                err.remedy = f"{err.remedy[: resume.start()] or 'fix the cause'}, then restore again"
+    except OrchestratorError as other:
+        err.add_note(f"the restore could not be undone: {other}")
+
+
+@command(
+    "orchestrator etcd replace-member cp-2 --dry-run",
+    "orchestrator etcd replace-member cp-2",
+    ssh=True,
+    changes=True,
+)
+def replace_member(
+    node: Annotated[str, typer.Argument(metavar="NODE", help="The node whose etcd member is lost or damaged.")] = "",
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--accept",
+            metavar="NAME",
+            help="Override a safety check: HealthyMember, NoSpare or FailedPreflight. Can be repeated.",
+        ),
+    ] = None,
+    confirm: Annotated[
+        str, typer.Option("--confirm", metavar="RUN", hidden=True, help="The old name of `etcd cleanup RUN`.")
+    ] = "",
+    *,
+    common: Common,
+) -> None:
+    """Replace a lost or damaged etcd member while the other members keep serving.
+
+    The command backs up a healthy member, stops etcd on the node, and moves its data aside. Then it removes the old
+    member, and adds a new one as a learner, which is promoted once it is in sync.
+
+    `orchestrator undo RUN` works until the old member is removed. After that, only `orchestrator resume RUN` does.
+    `orchestrator etcd cleanup RUN` deletes the old data.
+    """
+    app = application(common, patience_s=PATIENCE_S)
+    if bool(node) == bool(confirm):
+        problem = "a node cannot be combined with --confirm" if confirm else "no node was given"
+        raise BadUsage(
+            problem, remedy=f"pass the node of the lost member. To find it: {suggest.orchestrator('etcd status')}"
+        )
+    if confirm:
+        _delete_old_data(app, confirm, common.output, kinds=[member_planner.KIND])
+        return
+    prepared = replacements.prepare(app, node.removeprefix("node/").removeprefix("nodes/"), tuple(accept or ()), say)
+    for warning in prepared.warnings:
+        warn(f"warning: {warning}")
+    if common.dry_run is not DryRunChoice.NONE:  # a dry run asks for no confirmation, which would show the summary
+        say(prepared.summary_for(app.cluster_label))
+    outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
+    text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
+    perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)

@@ -1,0 +1,419 @@
+"""Prepare the replacement of a lost etcd member: check the other members and the host, and build the plan."""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag, accepted_names
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.topology import Topology
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.etcd.preflight import check as preflight
+from orchestrator.commands.etcd.replace_member import plan as planner
+from orchestrator.commands.etcd.replace_member.output import summary
+from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
+from orchestrator.commands.etcd.restore.command import PreparedPlan
+from orchestrator.engine import runs
+from orchestrator.errors import ApiError, BadUsage, Refused
+from orchestrator.kube.model import Node, NodeAddress
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backups.take_snapshot import recorded_hosts
+from orchestrator.maintenance.components.static_pod_steps import SERVERS, parse_static_pods, query_words
+from orchestrator.maintenance.etcd import membership
+from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_services
+from orchestrator.maintenance.etcd.member_changes import MemberParams, refuse_own_api_server
+from orchestrator.maintenance.etcd.members import (
+    NOSPACE,
+    EtcdFacts,
+    Member,
+    MemberHash,
+    MemberStatus,
+    keys_differ,
+    serves,
+)
+from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.etcd.status import hashes, read_hosts
+from orchestrator.text import size
+
+HEALTHY, NO_SPARE = "healthy-member", "no-spare"
+ACCEPTABLE = (HEALTHY, NO_SPARE, preflight.ACCEPT)
+#: The size of etcd's empty write-ahead log: two files of 64 MB.
+_LOG_BYTES = 134_217_728
+#: Source: kubeadm's documentation, `kubeadm init phase certs`: it keeps files that exist.
+_CERTIFICATES = (
+    "on {node}: copy {pki}/etcd/ca.crt and ca.key from another control plane node if they are missing. Then run "
+    "`kubeadm init phase certs etcd-server`, and the same for etcd-peer and apiserver-etcd-client (with --config if "
+    "the certificates need extra names)"
+)
+_SET_UP_AGAIN = (
+    "fix the machine or the connection. If it is permanently gone, set up a new machine with the same address and "
+    "etcd's binaries, certificates and unit; then run this command again"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterState:
+    """The etcd cluster around a lost member."""
+
+    node: str  # the node whose member is lost
+    host: EtcdHost
+    hosts: Mapping[str, EtcdHost]  # the hosts of the other members, by node
+    facts: EtcdFacts  # the members, as one of the others lists them
+    own: tuple[Member, ...]  # members that are listed as the node's
+
+    @property
+    def ids(self) -> tuple[str, ...]:
+        return tuple(f"{m.id:x}" for m in self.own)
+
+    @property
+    def living(self) -> tuple[str, ...]:
+        """The nodes of the other members that respond."""
+        return tuple(name for name, host in self.hosts.items() if host.status)
+
+    @property
+    def lost(self) -> tuple[str, ...]:
+        """The hex IDs of other members that do not respond either."""
+        others = (m for m in self.facts.members if m not in self.own)
+        return tuple(f"{m.id:x}" for m in others if m.id not in self.facts.answered)
+
+    @property
+    def others(self) -> tuple[MemberStatus, ...]:
+        return tuple(s for s in self.facts.statuses if f"{s.id:x}" not in self.ids)
+
+
+def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
+    """Run all safety checks, and build the plan."""
+    accept = accepted_names(accept, ACCEPTABLE)
+    reader = app.reader
+    nodes = reader.nodes()
+    etcds.refuse_embedded(nodes)
+    app.machines.add_nodes(nodes)
+    planes = [n.name for n in nodes if n.control_plane]
+    say(f"Checking {', '.join(planes) or 'the API server and etcd hosts'}")
+    hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(reader, planes, all_may_be_off=True))
+    node = _find_host(node, hosts, failed)
+    refuse_unfinished(reader, "etcd replace-member", [node])
+    state = _read_state(reader, node, hosts, failed)
+    stacked = any(host.stacked for host in hosts.values())
+    stops = SERVERS if stacked else _dependent_servers(state.host)
+    if stops:
+        known = next((n for n in nodes if n.name == node), None)
+        addresses = tuple(NodeAddress("InternalIP", address) for address in state.host.addresses)
+        host = known or replace(Node.at(node, ""), addresses=addresses)
+        refuse_own_api_server(app, host, "which is stopped during the replacement")
+    _check_others(state, accept)
+    _refuse_different_keys(reader, state)
+    status = _status(state)
+    joined = bool(status and status.learner and len(state.own) == 1 and state.own[0].started)  # only to be promoted
+    if not joined:
+        _refuse_needless(reader, state, accept)
+        _check_host(state)
+    name = runs.new_id(planner.KIND, app.clock.wall())
+    member = MemberParams(
+        plan=name,
+        data=_data_directory(state.host),
+        member=state.host.name,
+        peers=state.host.peer_urls,
+        others=state.living,
+        old=() if joined else state.ids,
+        without_api=bool(state.facts.alarms),
+        units=state.host.unit_words,
+    )
+    _refuse_missing_files(reader, node, member, stops)
+    if state.facts.alarms:
+        with contextlib.suppress(ApiError):  # etcd rejects writes, so no other run can continue either
+            app.check_not_locked()
+    # An API server does not respond if its only member is lost as well.
+    servers = tuple(n for n, h in hosts.items() if h.servers and (n in (node, *state.living) or not _depends(h)))
+    if preflight.ACCEPT not in accept:
+        checked = {name: hosts[name] for name in (node, *servers)}
+        members = len(state.hosts) + 1
+        preflight.require_prerequisites(reader, checked, restarted=[node], members=members, now=app.clock.wall())
+    plan = planner.replace(
+        node,
+        member,
+        _snapshot_source(state),
+        joined=joined,
+        lost=state.lost,
+        stops=stops,
+        servers=None if stacked else servers,
+        hosts=recorded_hosts(app, hosts, failed),
+    )
+    warnings = (f"the member on {node} is a learner that only needs promoting",) if joined else _warnings(state)
+    return PreparedPlan(name, plan, warnings, summary(plan, accept))
+
+
+def _depends(host: EtcdHost) -> bool:
+    """Return whether the host's API server uses only the host's own member."""
+    return bool(host.how and host.servers) and "," not in host.servers
+
+
+def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
+    """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
+    # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
+    down = SERVERS[0] in host.units and host.kubernetes is None
+    if not _depends(host) and not down:
+        return ()
+    if host.loose:
+        raise Refused(
+            f"{host.node}: {host.loose[0]} is neither a static pod nor a systemd service",
+            remedy="replace the member by hand",
+        )
+    return tuple(name for name in SERVERS if name in host.units) if SERVERS[0] in host.units else SERVERS
+
+
+def _find_host(name: str, hosts: Mapping[str, EtcdHost], failed: Mapping[str, str]) -> str:
+    """Return the host that has this name, or whose member has it."""
+    planes = [*hosts, *failed]
+    if not planes:
+        raise etcds.no_control_plane({})
+    if name in planes:
+        return name
+    for host in hosts.values():
+        if host.service and host.name == name:
+            return host.node
+    close = difflib.get_close_matches(name, planes, n=1)
+    hint = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(planes)}"
+    raise BadUsage(f'control plane node "{name}" not found', remedy=hint)
+
+
+def _replace_machine_hint(node: str) -> str:
+    return (
+        "fix the machine or the connection. If it is permanently gone, replace it\n"
+        f"turn its power off, then: {suggest.orchestrator('node lost', node, '--fenced')}\n"
+        f"remove it: {suggest.orchestrator('node remove', node, '--accept', 'NodeUnreachable')}\n"
+        f"add a new one: {suggest.orchestrator('node add HOST --role control-plane')}"
+    )
+
+
+def _moved_manifest_hint(node: str) -> str:
+    return (
+        f"an earlier run may have moved it to /etc/kubernetes/orchestrator-* on {node}. "
+        f"Resume or undo that run: {suggest.orchestrator('runs')}"
+    )
+
+
+def _status_or_restore_hint() -> str:
+    return (
+        f"check the members: {suggest.orchestrator('etcd status')}\n"
+        f"if quorum is lost: {suggest.orchestrator('etcd restore last')}"
+    )
+
+
+def _read_state(
+    reader: ClusterReader, node: str, found: Mapping[str, EtcdHost], failed: Mapping[str, str]
+) -> ClusterState:
+    services = any(host.service for host in found.values())
+    if node in failed:
+        remedy = _SET_UP_AGAIN if services else _replace_machine_hint(node)
+        raise Refused(f"{node} is unreachable: {failed[node]}", remedy=remedy)
+    hosts = dict(found)
+    host = hosts.pop(node)
+    refuse_services(host)
+    if services and not host.managed:
+        others = ", ".join(name for name, other in hosts.items() if other.managed)
+        what = "its etcd is not a systemd service" if host.how else "it has no etcd member"
+        raise Refused(f"{node}: {what}", remedy=f"the members are on {others}: {suggest.orchestrator('etcd status')}")
+    if not host.managed:
+        where = f"runs on other machines ({host.servers})" if host.external else "is not a static pod there"
+        raise Refused(f"{node} has no etcd.yaml: etcd {where}", remedy=_moved_manifest_hint(node))
+    if not host.name or not host.peer_urls or not _data_directory(host):
+        raise Refused(
+            f"{node}: etcd's name, peer URL or data directory is unknown", remedy=f"check {host.settings} on {node}"
+        )
+    hosts = {name: other for name, other in hosts.items() if other.how}
+    for other in (host, *hosts.values()):
+        if other.service and "etcdctl" not in other.tools:
+            raise Refused(f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install("etcdctl"))
+    _, facts = ask_members(reader, tuple(hosts))
+    gone = {m.name for m in facts.members if m.started and m.id not in facts.answered}
+    # An unreachable host cannot report the name of its member, so every responding member must have a known host.
+    urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
+    complete = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.answered)
+    for name, error in failed.items():
+        if name not in gone and not complete:
+            raise Refused(
+                f"{name} is unreachable: {error}",
+                remedy="the hosts of all working members must be reachable: "
+                f"{suggest.orchestrator('hosts check', name)}",
+            )
+    if not facts.members:
+        raise Refused(
+            "cannot list the etcd members: no other member responds, or quorum is lost",
+            remedy=_status_or_restore_hint(),
+        )
+    # A control plane node whose member was removed, and not yet replaced, does not count.
+    hosts = {name: h for name, h in hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)}
+    return ClusterState(node, host, hosts, facts, membership.members_of_node(facts.members, host.name, host.peer_urls))
+
+
+def _data_directory(host: EtcdHost) -> str:
+    """Return the data directory on the host, even if it does not exist."""
+    return host.data or (membership.data_directory(host.manifest.text) if host.manifest else "")
+
+
+def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
+    """Refuse unless the others have a quorum without this member, and keep it if the new member fails."""
+    for name, host in state.hosts.items():
+        for member in state.own:
+            if member.name == host.name or set(member.peer_urls) & set(host.peer_urls):
+                raise Refused(
+                    f"member {member.id:x} has the same name or address as {name}",
+                    remedy=f"compare --name and --initial-advertise-peer-urls in {host.settings} on "
+                    f"{state.node} and {name}",
+                )
+    facts = state.facts
+    unhealthy = membership.unhealthy_members(facts, state.ids)
+    if unhealthy:
+        raise Refused(
+            f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
+            remedy=_status_or_restore_hint(),
+        )
+    for alarm in facts.alarms:
+        if alarm.startswith(NOSPACE):
+            raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
+        # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
+        if alarm.rpartition(" ")[2] not in ("0", *state.ids):
+            raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
+    voters = len(facts.members) - len(state.own)
+    if not membership.tolerates_new_member(voters) and NO_SPARE not in accept:
+        raise Refused(
+            f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
+            remedy=f"take a backup, and add a third member soon: {suggest.orchestrator('etcd backup')}\nthen run:",
+            with_flags=[accept_flag(NO_SPARE)],
+        )
+
+
+def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
+    """Refuse unless the others have the same keys: the new member copies them from one of the others."""
+    known = hashes(reader, state.living, min(s.revision for s in state.others))
+    if not _equal(known.values()):
+        listed = ", ".join(f"{name} {f'{h.hash:x}' if h else 'unknown'}" for name, h in sorted(known.items()))
+        raise Refused(
+            f"the other members do not have the same keys: {listed}",
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+            f"if no majority has the same keys: {suggest.orchestrator('etcd restore last')}",
+        )
+
+
+def _equal(known: Iterable[MemberHash | None]) -> bool:
+    known = list(known)
+    return None not in known and not keys_differ(h for h in known if h)
+
+
+def _status(state: ClusterState) -> MemberStatus | None:
+    """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
+    status = state.host.status
+    ours = status and f"{status.id:x}" in state.ids and status.cluster in {s.cluster for s in state.others}
+    return status if ours else None
+
+
+def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
+    status = _status(state)
+    if HEALTHY in accept or status is None or state.facts.alarms or not serves(state.host.health):
+        return
+    facts = state.facts
+    others = [f"{m.id:x}" for m in facts.members if m not in state.own]
+    unhealthy = membership.unhealthy_members(facts, others)
+    revision = min(s.revision for s in (*state.others, status))
+    if unhealthy or not _equal(hashes(reader, (state.node, *state.living), revision).values()):
+        return
+    raise Refused(
+        f"the member on {state.node} is healthy: it responds, votes, and has the same keys as the others",
+        remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
+        with_flags=[accept_flag(HEALTHY)],
+    )
+
+
+def _check_host(state: ClusterState) -> None:
+    node, host = state.node, state.host
+    text = host.manifest.text if host.manifest else ""
+    if host.flags.get("wal-dir") or "--wal-dir" in text:
+        raise Refused(f"{node}: etcd has a separate --wal-dir", remedy="replace the member by hand")
+    if f"--{membership.FORCED}" in text:
+        raise Refused(
+            f"{node}: etcd.yaml has --{membership.FORCED}: the member would start as a cluster of its own",
+            remedy=f"remove that flag from /etc/kubernetes/manifests/etcd.yaml on {node}",
+        )
+    if host.service:
+        _check_service(host, host.service)
+    else:
+        membership.manifest_for_join(text, "")
+    program = host.manifest.version if host.manifest else host.program
+    for storage in [parse(s.storage_version or "3.5.0") for s in state.others]:
+        if storage and program and program.line < storage.line:
+            where, remedy = "its manifest", f"in etcd.yaml on {node}, use the same image as the other members"
+            if host.service:
+                where, remedy = host.service.home, f"install the version of the other members on {node}"
+            raise Refused(
+                f"{node}: etcd {program} in {where} cannot read the other members' data ({storage})", remedy=remedy
+            )
+    needed = 2 * max(s.db_size_bytes for s in state.others) + _LOG_BYTES
+    if host.place and host.place.disk.free_bytes < needed:
+        raise Refused(
+            f"{node}: {host.place.path} has {size(host.place.disk.free_bytes)} free, but the new data needs "
+            f"{size(needed)}",
+            remedy=f"free some space on {node}",
+        )
+
+
+def _check_service(host: EtcdHost, service: EtcdService) -> None:
+    """Refuse a service whose --initial-cluster cannot be set by a drop-in."""
+    if service.wrapped:
+        raise Refused(
+            f"{host.node}: a shell or script passes --initial-cluster to etcd, so a drop-in cannot override it",
+            remedy=f"in {service.unit}, start etcd directly, or replace the flags with ETCD_INITIAL_CLUSTER and "
+            "ETCD_INITIAL_CLUSTER_STATE",
+        )
+    # Source: etcd, `ErrConflictBootstrapFlags`.
+    for name in (n for n in ("discovery", "discovery-srv") if host.flags.get(n)):
+        raise Refused(
+            f"{host.node}: etcd has --{name}, which cannot be combined with a list of members",
+            remedy=f"remove that setting on {host.node}; `systemctl cat {service.unit}` shows the unit's files",
+        )
+
+
+def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
+    answer = sections(reader.ask(node, MEMBER_HOST, *query_words(member)))
+    if stops and SERVERS[0] not in parse_static_pods(answer)["manifests"]:
+        raise Refused(f"{node} has no {SERVERS[0]}.yaml", remedy=_moved_manifest_hint(node))
+    missing = [section.words[0] for section in answer.get("lacks", ())]
+    if missing:
+        raise Refused(
+            f"missing on {node}: {', '.join(missing)}",
+            remedy=_CERTIFICATES.format(node=node, pki=reader.layout(node).pki),
+        )
+
+
+def _snapshot_source(state: ClusterState) -> str:
+    """Return the node to take the snapshot from: a follower if possible."""
+    leaders = {s.leader for s in state.others} & {s.id for s in state.others}
+
+    def leads(node: str) -> bool:
+        host = state.hosts[node]
+        return any(m.id in leaders for m in membership.members_of_node(state.facts.members, host.name, host.peer_urls))
+
+    return min(state.living, key=lambda node: (leads(node), node))
+
+
+def _warnings(state: ClusterState) -> tuple[str, ...]:
+    node, warnings = state.node, []
+    voters = [m.name for m in state.facts.members if m not in state.own]
+    if state.lost:
+        gone = ", ".join(m.name or f"{m.id:x}" for m in state.facts.members if f"{m.id:x}" in state.lost)
+        warnings.append(f"{gone} does not respond either: until both are replaced, no other member may fail")
+    elif not membership.tolerates_new_member(len(voters)):
+        warnings.append(f"from now on, etcd needs both members: {voters[0]} and {node}")
+    elif len(voters) % 2 == 0:
+        warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
+    if not state.own:
+        warnings.append(f"{node} is not in the member list: a new member is added")
+    warnings += [f"an alarm is cleared once the old member is removed: {alarm}" for alarm in state.facts.alarms]
+    return tuple(warnings)

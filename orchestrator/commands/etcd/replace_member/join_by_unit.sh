@@ -1,0 +1,43 @@
+# $1 all members, as for --initial-cluster
+# A drop-in makes etcd's service join them. The unit and its settings stay as they are: configuration management may own
+# them, and etcd reads these two settings only while it has no data.
+# Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
+# variable, too; of two equal flags the last counts. systemd.exec(5): a later EnvironmentFile wins over all before.
+. ./maintenance/components/etcd_data.sh; . ./maintenance/etcd/member.sh; . ./commands/etcd/replace_member/join_files.sh
+cluster=$1
+[ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) no longer starts the cluster's etcd" >&2; exit 8; }
+rm -f -- "$join.members" "$join.conf"; systemctl daemon-reload
+arguments=$(unit_words "$service" | sed -n 's/^arg //p')
+quoted=$(printf '%s' "$cluster" | sed 's/[\\"]/\\&/g')
+command_line() {
+  systemctl cat -- "$service" | awk '
+    { sub(/\r$/, "") }
+    /^[ \t]*[#;]/ { next }
+    { line = line $0 }
+    sub(/\\$/, " ", line) { next }
+    line ~ /^[ \t]*ExecStart[ \t]*=/ { found = line }
+    { line = "" }
+    END { print found }'
+}
+{
+  printf '%s\n' "# orchestrator removes this file when $plan has ended." '[Service]'
+  if [ -n "$settings" ]; then
+    cp -p -- "$settings" "$join.yaml"
+    {
+      awk '/^[^ \t]/ { own = /^initial-cluster(-state)? *:/ } !own' "$settings"
+      printf 'initial-cluster: "%s"\ninitial-cluster-state: existing\n' "$quoted"
+    } > "$join.yaml"
+    chcon --reference="$settings" "$join.yaml" 2> /dev/null || true
+    echo "BindReadOnlyPaths=$join.yaml:$settings"
+  elif joins_by_flags; then
+    printf '%s\n' 'UnsetEnvironment=ETCD_INITIAL_CLUSTER ETCD_INITIAL_CLUSTER_STATE' 'ExecStart='
+    printf '%s "--initial-cluster=%s" --initial-cluster-state=existing\n' "$(command_line)" \
+      "$(printf '%s' "$quoted" | sed 's/[$%]/&&/g')"
+  else
+    printf 'ETCD_INITIAL_CLUSTER="%s"\nETCD_INITIAL_CLUSTER_STATE=existing\n' "$quoted" > "$join.env"
+    echo "EnvironmentFile=$join.env"
+  fi
+} > "$join.new"
+chmod 644 "$join.new"; mv -- "$join.new" "$join.conf"; sync -f -- "$join.conf"
+systemctl daemon-reload
+printf '%s\n' "$cluster" > "$join.members"

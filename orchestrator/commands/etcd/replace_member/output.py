@@ -1,0 +1,41 @@
+"""The confirmation and the last lines of `etcd replace-member`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from orchestrator import suggest
+from orchestrator.commands.etcd.replace_member.steps import PromoteLearnerParams, SetDataAsideParams, StopMemberParams
+from orchestrator.commands.etcd.restore.summary import layout
+from orchestrator.engine.plan import Plan
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.components.static_pod_steps import SERVERS
+from orchestrator.text import elapsed
+
+
+def summary(plan: Plan, accepted: Collection[str]) -> str:
+    """Return the text above the confirmation."""
+    node = next(plan.steps_of(PromoteLearnerParams)).node
+    stopped = {name for step in plan.steps_of(StopMemberParams) for name in step.params.names}
+    stops_api_server = SERVERS[0] in stopped
+    steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(SnapshotParams)]
+    if stopped:
+        steps += [
+            f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}, and move its data aside",
+            "Remove the old member, and add a learner (no undo from here on)",
+        ]
+    steps.append("Promote the learner once it is in sync")
+    downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
+    return layout([plan.title, f"Downtime:  {downtime}"], steps, accepted)
+
+
+def result_text(plan: Plan, run: str, took_s: float) -> str:
+    """Return the last lines of a successful replacement."""
+    node = next(plan.steps_of(PromoteLearnerParams)).node
+    lines = [
+        f"Replaced the etcd member on {node} in {elapsed(took_s)}. It is in sync, and votes.",
+        f"Backup: the pre-replace snapshot in `{suggest.orchestrator('etcd list')}`",
+    ]
+    if any(plan.steps_of(SetDataAsideParams)):
+        lines.append(f"To delete the old data on {node}: {suggest.orchestrator('etcd cleanup', run)}")
+    return "\n".join(lines)

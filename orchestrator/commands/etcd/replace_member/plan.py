@@ -1,0 +1,149 @@
+"""Plans that replace an etcd member, undo the replacement while that is possible, and delete the old data."""
+
+from __future__ import annotations
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.commands.etcd.replace_member import steps
+from orchestrator.commands.etcd.restore.plan import (
+    FILE_S,
+    GATE_S,
+    QUORUM_S,
+    STAGE_S,
+    START_S,
+    STOP_S,
+    SWAP_S,
+    gate,
+    last_gates,
+)
+from orchestrator.commands.etcd.steps import DisarmParams
+from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step
+from orchestrator.errors import Refused
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.components.static_pod_steps import SERVERS
+from orchestrator.maintenance.etcd.member_changes import MemberParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.storage.records import RecordedHost
+
+KIND = "replace-member"
+#: Seconds. etcd changes its members only after the others have been connected for five seconds.
+CHANGE_S = 120.0
+#: Seconds for the leader to send all data to a new member: several GB, over a slow link.
+SYNC_S = 3600.0
+
+
+def replace(
+    node: str,
+    member: MemberParams,
+    source: str,
+    *,
+    joined: bool = False,
+    lost: tuple[str, ...] = (),
+    stops: tuple[str, ...] = SERVERS,
+    servers: tuple[str, ...] | None = None,
+    hosts: tuple[RecordedHost, ...] = (),
+) -> Plan:
+    """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address.
+
+    The snapshot is taken on the node `source`. A member that has `joined` is a learner that only needs promoting.
+    `lost` are the hex IDs of other members that do not respond either, and are not waited for. `stops` are the node's
+    components that stop with its member. `servers` are the API server hosts, if they differ from the etcd hosts.
+    `hosts` go into the snapshot's record.
+    """
+    # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
+    # "Learner": a learner counts for no quorum until it is promoted.
+    build = _Build(member)
+    everyone = (*member.others, node)
+    servers = everyone if servers is None else servers
+    service = any(word.startswith("etcd=") for word in member.units)
+    before = SnapshotParams(
+        file=f"{member.plan}-before.db",
+        reason="pre-replace",
+        hosts=hosts,
+        control_planes=() if source in servers else servers,
+    )
+    build.add(source, before, STAGE_S)
+    if not joined:
+        if stops:
+            build.add(node, steps.StopMemberParams(names=stops), STOP_S)
+        stopped = build.add(node, steps.StopMemberParams(names=("etcd",)), STOP_S)
+        aside = build.add(node, steps.SetDataAsideParams(stopped=stopped), SWAP_S)
+        removed = build.add(node, steps.RemoveMemberParams(stopped=stopped), CHANGE_S)
+        if member.without_api:  # until the old member's alarm is cleared, the API server rejects writes
+            build.add(source, DisarmParams(members=member.others, after=removed), CHANGE_S)
+        added = build.add(node, steps.AddLearnerParams(removed=removed), CHANGE_S)
+        if service:
+            build.add(node, steps.JoinByUnitParams(added=added), FILE_S)
+        else:
+            build.add(node, steps.UpdateManifestParams(stopped=stopped, added=added), FILE_S)
+        build.add(node, steps.StartMemberParams(names=("etcd",), aside=aside), START_S)
+    build.add(node, steps.PromoteLearnerParams(), SYNC_S)
+    if service:
+        build.add(node, steps.RemoveJoinFilesParams(), FILE_S)
+    build.add(member.others[0], steps.MemberQuorumParams(members=everyone, revision=0, lost=lost), QUORUM_S)
+    if stops:
+        build.add(node, steps.StartMemberParams(names=stops[:1], aside=""), START_S)
+        build.add(node, gate(servers, "api"), GATE_S)
+    if stops[1:]:
+        build.add(node, steps.StartMemberParams(names=stops[1:], aside=""), START_S)
+    for last in (gate(servers, "api"),) if lost else last_gates(servers, everyone):
+        build.add(node, last, GATE_S)
+    build.add(source, TidyParams(), FILE_S)
+    return build.plan(KIND, f"replace the etcd member on {node}")
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Start the old member again. Raise Refused if the journal shows that the list of members has changed.
+
+    If the journal does not show it, the first step asks etcd.
+    """
+    stopped = [step for step in plan.steps_of(steps.StopMemberParams) if step.id in previous]
+    names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
+    if not names:
+        return Plan("release", f"release {run}", ())
+    node, member = _member(plan)
+    if _has_changed_members(plan, previous):
+        raise Refused(
+            f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
+            remedy=f"complete the run: {suggest.orchestrator('resume', run)}",
+        )
+    build = _Build(member, of_run=run)
+    build.add(node, steps.ListedMemberParams(), FILE_S)
+    if any(step.id in previous for step in plan.steps_of(steps.SetDataAsideParams)):
+        build.add(node, steps.MemberDataBackParams(), SWAP_S)
+    build.add(node, steps.ReturnStaticPodsParams(names=names), START_S)
+    build.add(next(plan.steps_of(SnapshotParams)).node, TidyParams(), FILE_S)
+    return build.plan("release", f"release {run}")
+
+
+def _has_changed_members(plan: Plan, previous: Previous) -> bool:
+    """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
+    was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
+    return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMemberParams))
+
+
+def confirm(run: str, plan: Plan) -> Plan:
+    """Delete the old data, once the operator is satisfied with the new member."""
+    node, member = _member(plan)
+    build = _Build(member)
+    if any(plan.steps_of(steps.SetDataAsideParams)):
+        build.add(node, steps.ForgetMemberDataParams(), SWAP_S)
+    return build.plan("confirm", f"delete the old data of {run}")
+
+
+def _member(plan: Plan) -> tuple[str, MemberParams]:
+    step = next(plan.steps_of(steps.PromoteLearnerParams))
+    return step.node, step.params
+
+
+class _Build(PlanBuilder):
+    def __init__(self, member: MemberParams, *, of_run: str = "") -> None:
+        super().__init__(plan=member.plan, of_run=of_run)
+        self._member = member
+
+    def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
+        if isinstance(params, MemberParams):
+            same = ("data", "member", "peers", "others", "old", "without_api", "units")
+            params = msgspec.structs.replace(params, **{name: getattr(self._member, name) for name in same})
+        return super().step(node, params, timeout_s, mark)

@@ -1,0 +1,4 @@
+. ./maintenance/components/etcd_data.sh; . ./commands/etcd/replace_member/join_files.sh
+rm -f -- "$join.conf" "$join.new" "$join.env" "$join.yaml"
+systemctl daemon-reload
+rm -f -- "$join.members"; rmdir -- "$(drop_ins etcd)" 2> /dev/null || true

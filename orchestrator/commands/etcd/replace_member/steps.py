@@ -1,0 +1,388 @@
+"""Steps that remove a node's etcd member from the cluster and add a new one.
+
+Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. The member
+list comes from the other members, because the old one may respond as a cluster of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.etcd.restore.steps import QuorumParams, WaitForQuorum
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.maintenance.components import static_pod_steps as static_pods
+from orchestrator.maintenance.etcd.member_changes import (
+    MemberListStep,
+    MemberParams,
+    change_members,
+    without_quorum,
+)
+from orchestrator.maintenance.etcd.members import RAFT_LAG
+from orchestrator.maintenance.etcd.membership import (
+    joins,
+    manifest_for_join,
+)
+from orchestrator.shell import script
+from orchestrator.text import size
+
+#: Like `RESTORE`, with the same arguments. Also reports whether the data directory exists, etcd's manifest, its missing
+#: certificates and keys, and, for a service, which members it will join.
+MEMBER_HOST = define("member", script(__file__, "describe_member.sh"), 30.0)
+#: Seconds to read or write a small file on a host.
+FILE_S = 30.0
+
+
+class MemberHostStep(static_pods.HostStep):
+    undo_hint = ""
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
+        if "whole" not in answer:
+            raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
+        manifest = answer.get("etcd", [])
+        return {
+            **static_pods.parse_static_pods(answer),
+            "there": "there" in answer,
+            "manifest": manifest[0].text if manifest else "",
+            "place": list(manifest[0].words) if manifest else [],
+            "lacks": sorted({section.words[0] for section in answer.get("lacks", ())}),
+            "joins": answer.text("joins"),
+        }
+
+
+class MemberQuorumParams(QuorumParams, frozen=True):
+    ACTION = "member.quorum"
+    LOCK = "api"
+
+
+class WaitForMemberQuorum(WaitForQuorum):
+    """Wait until every member responds, except those that are lost."""
+
+    params = MemberQuorumParams
+
+
+class StopMemberParams(MemberParams, frozen=True):
+    ACTION = "member.stop"
+
+    names: tuple[str, ...]
+    by_kubelet: bool = False
+    back: bool = False
+
+
+class StopMember(MemberHostStep, static_pods.StopStaticPods):
+    params = StopMemberParams
+    undo_hint = static_pods.HostStep.undo_hint
+
+
+class SetDataAsideParams(MemberParams, frozen=True):
+    ACTION = "member.aside"
+
+    stopped: str  # the id of the step that stopped etcd
+
+
+class SetDataAside(MemberHostStep):
+    """Move the old member's data aside, and leave an empty directory in its place."""
+
+    params = SetDataAsideParams
+    shell = script(__file__, "set_data_aside.sh")
+
+    def decide(self, facts: Facts, step: Step[SetDataAsideParams], previous: Previous) -> Decision:
+        if facts["there"] and not facts["member"] and (facts["before"] or previous):
+            return Done("the old data was moved aside" if facts["before"] else "there is no old data")
+        return static_pods.needed_unless_running(
+            facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
+        )
+
+
+class RemoveMemberParams(MemberParams, frozen=True):
+    ACTION = "member.remove"
+
+    stopped: str  # the id of the step that stopped etcd
+
+
+class RemoveMember(MemberListStep):
+    """Remove the members that were listed as the node's when the plan was made."""
+
+    params = RemoveMemberParams
+
+    def probe(self, reader: ClusterReader, step: Step[RemoveMemberParams]) -> Facts:
+        host = MemberHostStep().probe(reader, step)
+        return {**super().probe(reader, step), "runs": "etcd" in host["processes"] or "etcd" in host["manifests"]}
+
+    def decide(self, facts: Facts, step: Step[RemoveMemberParams], previous: Previous) -> Decision:
+        """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
+        if blocked := without_quorum(facts):
+            return blocked
+        if not facts["old"]:
+            return Done("already removed from the etcd cluster")
+        if facts["lacking"]:
+            return Blocked("; ".join(facts["lacking"]), str(suggest.orchestrator("etcd status")))
+        then = f"remove member {', '.join(facts['old'])}"
+        if facts["runs"]:
+            return Blocked(f"{step.node}: etcd is running", "resume the run", until=step.params.stopped, then=then)
+        return Needed(then, again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[RemoveMemberParams], facts: Facts, run: StepContext) -> None:
+        """Remove them, after a last check: the facts may be a second or two old."""
+        for name in (step.node, *step.params.others):
+            writer.host(name)
+        facts = self.probe(writer, step)
+        decision = self.decide(facts, step, {})
+        if isinstance(decision, Blocked):
+            raise Refused(decision.why, remedy=decision.remedy)
+        for member in facts["old"]:
+            change_members(writer, step, facts, run, "remove", member)
+
+
+class AddLearnerParams(MemberParams, frozen=True):
+    ACTION = "member.add"
+
+    removed: str  # the id of the step that removed the old member
+
+
+class AddLearner(MemberListStep):
+    """Add a member with the node's peer URL, as a learner."""
+
+    params = AddLearnerParams
+
+    def decide(self, facts: Facts, step: Step[AddLearnerParams], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts):
+            return blocked
+        if facts["new"]:
+            return Done(f"member {facts['new']} is listed")
+        then = f"add a learner for {step.node}"
+        if facts["old"]:
+            why = f"member {', '.join(facts['old'])} is still listed"
+            return Blocked(why, "resume the run", until=step.params.removed, then=then)
+        return Needed(then, again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[AddLearnerParams], facts: Facts, run: StepContext) -> None:
+        urls = ",".join(step.params.peers)
+        change_members(writer, step, facts, run, "add", step.params.member, "--learner", f"--peer-urls={urls}")
+
+
+class UpdateManifestParams(MemberParams, frozen=True):
+    ACTION = "member.manifest"
+
+    stopped: str  # the id of the step that stopped etcd
+    added: str  # the id of the step that added the new member
+
+
+class UpdateManifest(MemberHostStep):
+    """Change etcd.yaml so that the member joins the others. A copy of the old manifest is kept next to it."""
+
+    params = UpdateManifestParams
+    shell = script(__file__, "copy_manifest.sh")
+
+    def probe(self, reader: ClusterReader, step: Step[UpdateManifestParams]) -> Facts:
+        return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
+
+    def decide(self, facts: Facts, step: Step[UpdateManifestParams], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts):
+            return blocked
+        if not facts["manifest"]:
+            return Blocked(f"{step.node} has no etcd.yaml", f"look in /etc/kubernetes/orchestrator-* on {step.node}")
+        then = "--initial-cluster with all members, --initial-cluster-state=existing"
+        if not facts["new"]:
+            why = f"{step.node} is not in the member list"
+            return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
+        if previous and joins(facts["manifest"], facts["cluster"]):
+            return Done("etcd.yaml lists all members")
+        if "etcd" in facts["manifests"]:
+            why = f"{step.node}: etcd.yaml is in the kubelet's directory"
+            return Blocked(why, "resume the run, which stops etcd first", until=step.params.stopped, then=then)
+        return Needed(then)
+
+    def apply(self, writer: ClusterWriter, step: Step[UpdateManifestParams], facts: Facts, run: StepContext) -> None:
+        path, mode, owner = facts["place"]
+        host = writer.host(step.node)
+        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts["cluster"])
+        super().apply(writer, step, facts, run)
+        host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
+        writer.host(step.node)
+
+
+class JoinByUnitParams(MemberParams, frozen=True):
+    ACTION = "member.join"
+
+    added: str  # the id of the step that added the new member
+
+
+class JoinByUnit(MemberHostStep):
+    """Give etcd's unit a drop-in, so that the member joins the others."""
+
+    params = JoinByUnitParams
+    shell = script(__file__, "join_by_unit.sh")
+
+    def probe(self, reader: ClusterReader, step: Step[JoinByUnitParams]) -> Facts:
+        return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
+
+    def decide(self, facts: Facts, step: Step[JoinByUnitParams], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts):
+            return blocked
+        then = "--initial-cluster with all members, --initial-cluster-state=existing"
+        if not facts["new"]:
+            why = f"{step.node} is not in the member list"
+            return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
+        return Done("a drop-in lists all members") if previous and facts["joins"] == facts["cluster"] else Needed(then)
+
+    def words(self, step: Step[JoinByUnitParams], facts: Facts) -> Sequence[str]:
+        return [facts["cluster"]]
+
+
+class RemoveJoinFilesParams(MemberParams, frozen=True):
+    ACTION = "member.joined"
+
+
+class RemoveJoinFiles(MemberHostStep):
+    """Remove the drop-in again. The member keeps running: it has its data now."""
+
+    params = RemoveJoinFilesParams
+    shell = script(__file__, "remove_join_files.sh")
+
+    def decide(self, facts: Facts, step: Step[RemoveJoinFilesParams], previous: Previous) -> Decision:
+        return Needed("the member no longer needs it") if facts["joins"] or not previous else Done("no drop-in is left")
+
+
+class StartMemberParams(MemberParams, frozen=True):
+    ACTION = "member.start"
+
+    names: tuple[str, ...]  # static pods
+    aside: str  # the id of the step that set the data aside; "" for the other static pods
+
+
+class StartMember(MemberHostStep, static_pods.StartStaticPods):
+    params = StartMemberParams
+
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+        """Blocked if the new member would find data."""
+        if previous and step.params.aside and facts["member"] and "etcd" not in facts["manifests"]:
+            why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
+            return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
+        return super().decide(facts, step, previous)
+
+
+class PromoteLearnerParams(MemberParams, frozen=True):
+    ACTION = "member.promote"
+
+
+class PromoteLearner(MemberListStep):
+    """Promote the new member to a voter."""
+
+    # Source: etcd's documentation, "Learner": etcd allows it once the learner has 90 % of the leader's log. With a long
+    # log, the rest is a lot, so this step waits until the learner is as close as a healthy follower.
+
+    params = PromoteLearnerParams
+
+    def decide(self, facts: Facts, step: Step[PromoteLearnerParams], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts):
+            return blocked
+        if facts["votes"]:
+            return Done(f"member {facts['new']} votes")
+        if not previous:
+            return Needed("once the new member is in sync")
+        if not facts["new"]:
+            return Blocked(
+                f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again"
+            )
+        why = "promote it to a voter"
+        if facts["behind"] is None:
+            unit = dict(word.split("=", 1) for word in step.params.units).get("etcd")
+            log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
+            why = f"the new member does not respond: check {log} on {step.node}"
+        elif facts["behind"] > RAFT_LAG:
+            why = f"the new member is {facts['behind']} entries behind"
+        return Needed(why, again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[PromoteLearnerParams], facts: Facts, run: StepContext) -> None:
+        if facts["new"] and facts["behind"] is not None and facts["behind"] <= RAFT_LAG:
+            change_members(writer, step, facts, run, "promote", facts["new"])
+        writer.host(step.node)
+        writer.host(facts["speaker"])
+
+
+class ListedMemberParams(MemberParams, frozen=True):
+    ACTION = "member.listed"
+
+
+class RequireListedMember(MemberListStep):
+    """Check that the list of members has not changed, so that the old member can start again."""
+
+    params = ListedMemberParams
+
+    def decide(self, facts: Facts, step: Step[ListedMemberParams], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts):
+            return blocked
+        removed = [member for member in step.params.old if member not in facts["old"]]
+        if removed or facts["new"]:
+            change = f"member {', '.join(removed)} was removed" if removed else f"member {facts['new']} was added"
+            return Blocked(
+                f"{change}: the old data on {step.node} no longer belongs to a member, so it cannot be used again",
+                f"this run can only be completed: {suggest.orchestrator('resume', step.params.of_run)}",
+            )
+        return Done("the list of members has not changed")
+
+    def apply(self, writer: ClusterWriter, step: Step[ListedMemberParams], facts: Facts, run: StepContext) -> None:
+        """Do nothing: this step is Done or Blocked."""
+
+
+class MemberDataBackParams(MemberParams, frozen=True):
+    ACTION = "member.back"
+
+
+class PutMemberDataBack(MemberHostStep):
+    params = MemberDataBackParams
+    shell = script(__file__, "put_data_back.sh")
+
+    def decide(self, facts: Facts, step: Step[MemberDataBackParams], previous: Previous) -> Decision:
+        if not facts["before"]:
+            return Done("the old data is in place")
+        return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
+
+
+class ReturnStaticPodsParams(MemberParams, frozen=True):
+    ACTION = "member.return"
+
+    names: tuple[str, ...]
+
+
+class ReturnStaticPods(MemberHostStep):
+    """Move manifests back into the kubelet's directory. Static pods that did not run before need not run now."""
+
+    params = ReturnStaticPodsParams
+    shell = script(__file__, "return_static_pods.sh")
+
+    def decide(self, facts: Facts, step: Step[ReturnStaticPodsParams], previous: Previous) -> Decision:
+        waiting = [name for name in step.params.names if name in facts["aside"]]
+        returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
+        if not waiting and facts["halted"]:
+            return Needed("start the kubelet")
+        return Needed(f"start {', '.join(waiting)}") if waiting else Done(returned)
+
+    def words(self, step: Step[ReturnStaticPodsParams], facts: Facts) -> Sequence[str]:
+        return step.params.names
+
+
+class ForgetMemberDataParams(MemberParams, frozen=True):
+    ACTION = "member.forget"
+    CONFIRMED = True
+
+
+class ForgetMemberData(MemberHostStep):
+    """Delete the old data, for `etcd cleanup`."""
+
+    params = ForgetMemberDataParams
+    shell = script(__file__, "delete_old_data.sh")
+
+    def decide(self, facts: Facts, step: Step[ForgetMemberDataParams], previous: Previous) -> Decision:
+        if not facts["before"]:
+            return Done("there is no old data")
+        if "etcd" not in facts["processes"]:
+            return Blocked(f"{step.node}: etcd is not running", str(suggest.orchestrator("etcd status")))
+        return Needed(f"delete the old data ({size(facts['before_bytes'])})")

@@ -1,0 +1,212 @@
+"""Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.cluster import topology
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.topology import Topology
+from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.backups.offline_etcd import hosts_of_record
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane
+from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
+from orchestrator.maintenance.etcd.members import serves
+from orchestrator.maintenance.etcd.queries import ETCD_HOST
+from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.maintenance.storage.destinations.url import match_node_path
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.transport.locate import destination_of, network_address
+
+
+def read_hosts(
+    app: Connection, verified: VerifiedSnapshot, dead: Sequence[str], say: Callable[[str], None]
+) -> tuple[Mapping[str, EtcdHost], bool]:
+    """Return the remaining API server and etcd hosts, and whether the API responds."""
+    record = verified.record
+    try:
+        cluster = Topology(app, app.read_only.nodes())
+    except ApiError as err:
+        cluster = _discover_offline(app, verified, err)
+        say(f"The API is down ({err}). Using the control plane nodes from {cluster.source}")
+    api_answers = cluster.api_answers
+    etcds.refuse_embedded(cluster.nodes)
+    # With the API, hosts that are not nodes are looked up again below.
+    planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
+    known = [node.name for node in planes]
+    if api_answers:
+        with contextlib.suppress(ApiError):  # no other run can continue without the API either
+            app.check_not_locked()
+    names = [name for name in known if name not in dead]
+    app.machines.add_nodes([node for node in planes if node.name in names])
+    say(f"Checking {', '.join(names) or 'the API server and etcd hosts'}")
+    hosts = run_all(names, lambda node: _read_host(app.reader, node))
+    if (names or not known) and not any(host.stacked for host in hosts.values()):
+        hosts, more = _add_service_hosts(cluster, hosts, dead)
+        recorded = {member.name for member in (record.members if record else ())} - {h.name for h in hosts.values()}
+        known = list(dict.fromkeys((*known, *more, *sorted(recorded))))
+    if api_answers:
+        _refuse_unknown_dead(dead, known)
+    if not hosts:
+        raise Refused("no control plane node is left to restore on", remedy="rebuild one on a new machine with --onto")
+    if not api_answers:
+        if record:
+            _refuse_later_members(hosts, known, record, dead)
+        else:
+            _refuse_unknown_members(app.reader, hosts, known, verified.snapshot, dead)
+    return hosts, api_answers
+
+
+def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError) -> Topology:
+    """Find the hosts without the API. Raise `err` if no control plane node is known."""
+    if verified.record:
+        return topology.only_recorded(app, err, hosts_of_record(app, verified.record))
+    # The members in the snapshot are not used as addresses: without a record, it may belong to a different cluster.
+    cluster = topology.discover_offline(app, err)
+    if cluster.control_planes:
+        return cluster
+    if match := match_node_path(verified.location):
+        return replace(topology.only_named(app, err, [match["node"]]), source="the snapshot's location")
+    err.remedy += "\nif the API is down, copy the file to a control plane node, and restore NODE:/PATH"
+    raise err
+
+
+def _add_service_hosts(
+    cluster: Topology, labelled: dict[str, EtcdHost], dead: Sequence[str]
+) -> tuple[dict[str, EtcdHost], Sequence[str]]:
+    """Add the hosts without a control plane label. Also return the host and member names that --skip-node accepts."""
+    hosts, unreached = etcds.add_service_hosts(cluster, labelled, {})
+    if not hosts:
+        raise etcds.no_control_plane(unreached)
+    for name in (n for n in unreached if n not in dead):
+        remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
+        raise HostUnreachable(f"{name} is unreachable: {unreached[name]}", remedy=remedy)
+    left = {name: host for name, host in hosts.items() if name not in dead}
+    return left, (*hosts, *unreached, *members_without_host(cluster.app.reader, left))
+
+
+def skip_hint(name: str) -> str:
+    """Return how to restore without a host or member."""
+    return f"if {name} is permanently gone, add --skip-node {name}"
+
+
+def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
+    """Return name -> peer URL of the members on none of these hosts. Without quorum, read the hosts' settings."""
+    serving = [name for name, host in hosts.items() if host.status and serves(host.health)]
+    members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
+    members = members or {name: (url,) for host in hosts.values() for name, url in host.listed}
+    urls = {url for host in hosts.values() for url in host.peer_urls}
+    names = {host.name for host in hosts.values()}
+    return {name: peers[0] for name, peers in members.items() if name not in names and not urls & set(peers)}
+
+
+def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
+    try:
+        return parse_host(node, reader.ask(node, ETCD_HOST, "moved"))
+    except OtherMachine:
+        raise
+    except HostError as err:
+        err.remedy = f"{err.remedy}\n{skip_hint(node)}"
+        raise
+
+
+def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, apart: bool) -> ControlPlane:
+    """Return what the plan needs to know about a host. Unless etcd runs `apart`, every host has all components."""
+    servers: tuple[str, ...] = SERVERS
+    if SERVERS[0] in host.units or (apart and not host.servers):
+        servers = tuple(name for name in SERVERS if name in host.units)
+    address, provider = place
+    destination = destination_of(Node.at(host.node, address, provider))
+    return ControlPlane(
+        host.node,
+        host.name,
+        next(iter(host.peer_urls), ""),
+        host.data,
+        address or destination,  # `resume` finds hosts by the addresses in the steps
+        provider,
+        api_serves,
+        components=("etcd", *servers) if host.how else servers,
+        units=host.unit_words,
+    )
+
+
+def _refuse_unknown_dead(dead: Sequence[str], known: Sequence[str]) -> None:
+    for name in dead:
+        if name not in known:
+            raise BadUsage(
+                f'invalid --skip-node "{name}": not a control plane node', remedy=f"use one of: {', '.join(known)}"
+            )
+
+
+def _refuse_later_members(
+    hosts: Mapping[str, EtcdHost], known: Sequence[str], record: Record, dead: Sequence[str]
+) -> None:
+    """Refuse if a member joined after the snapshot and the API cannot list it: it would keep its old data."""
+    members = record.members
+    names = {m.name for m in members} | {host.name for host in hosts.values()}
+    urls = {url for m in members for url in m.peer_urls} | {url for host in hosts.values() for url in host.peer_urls}
+    later = {
+        name: (node, url)
+        for node, host in hosts.items()
+        for name, url in host.listed
+        if name not in names and url not in urls
+    }
+    _refuse_unknown_dead(dead, [*known, *later])
+    for name, (node, url) in later.items():
+        if name not in dead:
+            raise Refused(
+                f"etcd member {name} ({url}) is listed in {hosts[node].settings} on {node}, but not in the snapshot's "
+                "record, so it would keep its old data",
+                remedy=f"use a snapshot from after it joined\n{skip_hint(name)}",
+            )
+
+
+def _refuse_unknown_members(
+    reader: ClusterReader,
+    hosts: Mapping[str, EtcdHost],
+    known: Sequence[str],
+    snapshot: Snapshot,
+    dead: Sequence[str],
+) -> None:
+    """Without the API and a record, refuse if etcd or the snapshot lists a member that is on none of the hosts."""
+    names = {host.name for host in hosts.values()}
+    urls = {url for host in hosts.values() for url in host.peer_urls}
+    others = [m.name or m.id for m in snapshot.members if m.name not in names and not urls & set(m.peer_urls)]
+    if len(others) == len(snapshot.members):  # a snapshot of a different cluster has its own check
+        others = []
+    others += members_without_host(reader, hosts)
+    _refuse_unknown_dead(dead, [*known, *others])
+    for name in others:
+        if name not in dead:
+            raise Refused(
+                f"the host of etcd member {name} is unknown while the API is down, so it would keep its old data",
+                remedy=f"use a snapshot with a record: {suggest.orchestrator('etcd list')}\n{skip_hint(name)}",
+            )
+
+
+def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]) -> None:
+    """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, they come from the snapshot."""
+    if not app.session.ca_sha256:
+        return
+    # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
+    saved = {(node.name, network_address(node)) for node in topology.saved_hosts(app).values()}
+    places = app.machines.places()
+    for name, host in hosts.items():
+        is_saved = name in places and (name, places[name][0]) in saved
+        if host.ca_sha256 not in ("", app.session.ca_sha256) and not is_saved:
+            raise Refused(
+                f"{name} would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}",
+                remedy="check --context and the snapshot. If this is the right host, run:",
+                with_flags=[accept_flag(OTHER_CLUSTER)],
+            )

@@ -1,0 +1,93 @@
+"""Keep the running version in kubeadm's ClusterConfiguration, if the snapshot predates an upgrade or a trial.
+
+A restore does not change the binaries that run. With the snapshot's version in the ConfigMap `kubeadm-config`,
+`kubeadm upgrade node` and `kubeadm join --control-plane` would install that one.
+Source: kubeadm, `FetchInitConfigurationFromCluster`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
+from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.kube.versions import minor, parse
+from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
+from orchestrator.maintenance.components.static_pod_steps import HostParams
+from orchestrator.maintenance.etcd.hosts import EtcdHost
+
+
+class KubeadmVersionParams(HostParams, frozen=True, kw_only=True):
+    """What the control plane runs."""
+
+    ACTION = "restore.version"
+
+    version: str
+    emulated: str = ""  # the minor version that a trial emulates; "" without a trial
+    since: float | None = None  # the start of that trial, in seconds since the epoch
+
+    def __str__(self) -> str:
+        return f"{self.version}, emulating {self.emulated}" if self.emulated else self.version
+
+    def differs_from(self, configuration: str) -> bool:
+        """Return whether a ClusterConfiguration has a different version or trial. False if it has no version."""
+        version = parse(str((load_configuration(configuration) or {}).get("kubernetesVersion", "")))
+        trial = configured_trial(configuration)
+        emulated = minor(trial.emulated) if trial else ""
+        return version is not None and (version, emulated) != (parse(self.version), self.emulated)
+
+
+def plan_version(
+    reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
+) -> tuple[KubeadmVersionParams | None, list[str]]:
+    """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
+    servers = [host for host in hosts.values() if host.servers and "kube-apiserver" not in host.units]
+    running = _running_version(servers)
+    if running is None or not running.differs_from(configuration):
+        return None, []
+    warning = f"the control plane stays at {running}, but kube-proxy and CoreDNS revert to the snapshot's versions"
+    if reader.layout(servers[0].node).kubectl:
+        return running, [warning]
+    edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
+    return None, [f"{warning}; afterwards, set the running version with `{edit}`"]
+
+
+def _running_version(servers: Sequence[EtcdHost]) -> KubeadmVersionParams | None:
+    """Return what the API servers run, if they all agree."""
+    if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
+        return None  # an upgrade is in progress, and sets the version when it continues
+    version, trial = servers[0].kubernetes, servers[0].trial
+    if version is None:
+        return None
+    if trial is None:
+        return KubeadmVersionParams(version=str(version))
+    return KubeadmVersionParams(version=str(version), emulated=minor(trial.emulated), since=trial.since)
+
+
+class KeepKubeadmVersion:
+    """Write the running version and trial into the restored ClusterConfiguration."""
+
+    params = KubeadmVersionParams
+
+    def probe(self, reader: ClusterReader, step: Step[KubeadmVersionParams]) -> Facts:
+        configuration = read_configuration(reader, step.node)
+        return {"stale": configuration is None or step.params.differs_from(configuration)}
+
+    def decide(self, facts: Facts, step: Step[KubeadmVersionParams], previous: Previous) -> Decision:
+        is_preview = not previous  # a preview reads the current data, not the restored data
+        if facts["stale"] or is_preview:
+            return Needed(f"set the version in kubeadm-config to {step.params}")
+        return Done(f"kubeadm-config has {step.params}")
+
+    def apply(self, writer: ClusterWriter, step: Step[KubeadmVersionParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        wanted = step.params
+        configuration = with_version(require_configuration(writer, step.node), wanted.version)
+        if wanted.differs_from(configuration):
+            configuration = with_emulation(configuration, wanted.emulated, wanted.since)
+        write_cluster_configuration(writer, step.node, configuration)

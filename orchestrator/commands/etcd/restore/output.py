@@ -1,0 +1,104 @@
+"""The report after a restore, as text and as JSON: what changed, what needs attention, and what to do next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from orchestrator import suggest
+from orchestrator import text as words
+from orchestrator.commands.etcd.restore.checks import RestoreFinding
+from orchestrator.maintenance.snapshots.diff import RestoreDiff
+from orchestrator.output.bodies import build
+from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
+from orchestrator.output.text import bullets, columns, count, wrapped
+
+#: Headings of the three lists of objects.
+HEADS = {
+    "lost": "DELETED (created after the snapshot)",
+    "back": "RECREATED (deleted after the snapshot)",
+    "different": "REVERTED (changed after the snapshot)",
+}
+#: The most rows in a list, and the most names in a row.
+MOST, NAMES = 20, 3
+
+
+def report(
+    run: str,
+    snapshot: str,
+    changes: RestoreDiff,
+    diff: str,
+    findings: Iterable[RestoreFinding],
+    old_data: Iterable[OldDataShape],
+) -> RestoreReportShape:
+    """Build the report of a restore. `diff` is the command that shows every difference; "" if there is none."""
+    return build(
+        RestoreReportShape,
+        changes,
+        snapshot=snapshot,
+        before=changes.before or None,
+        before_revision=changes.before_revision or None,
+        **{fate: changes.total(fate) for fate in HEADS},
+        groups=[build(RestoreGroupShape, g, namespace=g.namespace or None) for g in changes.groups],
+        diff=diff,
+        findings=tuple(findings),
+        old_data=tuple(old_data),
+        confirm=str(suggest.orchestrator("etcd cleanup", run)),
+        release=str(suggest.orchestrator("undo", run)),
+    )
+
+
+def text(report: RestoreReportShape, *, took_s: float | None = None) -> str:
+    """Format the report for people. The result comes last, so that it stays on the screen."""
+    paragraphs = [*_changes(report), _findings(report), _result(report, took_s)]
+    return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
+
+
+def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
+    """Yield the paragraphs about the objects that the restore changed."""
+    if report.unknown:
+        yield wrapped(f"Cannot list what the restore changed: {report.unknown}.", 2)
+        return
+    for fate, head in HEADS.items():
+        groups = [group for group in report.groups if group.fate == fate]
+        rows = [
+            (group.kind, group.namespace or "-", str(group.objects), words.names(group.names, NAMES, group.objects))
+            for group in groups[:MOST]
+        ]
+        more = [f"... and {len(groups) - MOST} more rows"] if len(groups) > MOST else []
+        if rows:
+            yield [head, *columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows), *more]
+    lines = [] if report.groups else ["The restore changed no objects, apart from routine updates."]
+    if report.routine:
+        lines.append(f"Not shown: {count(report.routine, 'routine update')} (Leases, Events, node and pod status).")
+    if report.diff:
+        lines.append(f"All changes: {report.diff} --all")
+    yield lines
+
+
+def _findings(report: RestoreReportShape) -> list[str]:
+    lines = ["ATTENTION"] if report.findings else []
+    for finding in report.findings:
+        lines += [*bullets([finding.text]), *wrapped(f"    hint: {finding.remedy}", 6)]
+    return lines
+
+
+def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
+    took = "" if took_s is None else f" in {words.elapsed(took_s)}"
+    problems = f"ATTENTION above lists {count(len(report.findings), 'problem')}."
+    lines = [
+        f"Restored {report.snapshot or 'etcd'}{took}.",
+        problems if report.findings else "Nodes and pods are healthy.",
+    ]
+    if report.before:
+        lines.append(f"Backup of the previous state: {report.before}")
+    kept: dict[str, list[str]] = {}
+    for old in report.old_data:
+        if old.path:
+            kept.setdefault(old.path, []).append(f"{old.node} ({words.size(old.size_bytes or 0)})")
+        elif old.why:
+            lines.append(f"Cannot check the old data on {old.node}: {old.why}")
+    for path, nodes in kept.items():
+        lines += [f"Old data: {path}", f"  on {', '.join(nodes)}"]
+    if kept:
+        lines += [f"To undo the restore: {report.release}", f"To delete the old data: {report.confirm}"]
+    return lines

@@ -1,0 +1,239 @@
+"""Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from orchestrator.cluster.facts.kubeadm import DATA
+from orchestrator.commands.etcd.restore import steps
+from orchestrator.commands.etcd.restore.kubeadm_version import KubeadmVersionParams
+from orchestrator.engine.plan import P, Params, Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.backups.steps import UnstageParams
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.components.static_pod_steps import (
+    SERVERS,
+    ControlPlane,
+    HostParams,
+    StartParams,
+    StopParams,
+)
+from orchestrator.maintenance.etcd.hosts import MovedManifest
+from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.storage.records import RecordedHost
+
+KIND = "restore"
+#: Seconds to send a large snapshot over a slow link, and restore it.
+STAGE_S = 3600.0
+STOP_S = 180.0
+SWAP_S = 600.0
+START_S = 300.0
+QUORUM_S = 600.0
+GATE_S = 600.0
+FILE_S = 120.0
+#: Added to a revision if the last one that clients have seen is unknown. Source: etcd's documentation, "Disaster
+#: recovery": it covers a week at 1,500 writes a second. Also added to old data that is put back, because the
+#: restored data started at most a million above it.
+RAISED = 1_000_000_000
+
+
+def restore(
+    planes: Sequence[ControlPlane],
+    restored: steps.StageParams,
+    comparison: steps.CompareParams,
+    *,
+    revision: int,
+    source: str = "",
+    hosts: tuple[RecordedHost, ...] = (),
+    moved: Mapping[str, Sequence[MovedManifest]] | None = None,
+    version: KubeadmVersionParams | None = None,
+) -> Plan:
+    """Build the plan of a restore. All control plane nodes finish a step before the next one begins.
+
+    `revision` is what the members must reach afterwards. `source` is a node with a healthy member, whose state is saved
+    first; "" if there is none. `hosts` go into that snapshot's record. `moved` lists, by node, the manifests that were
+    moved away by hand. `version` is what the control plane runs, if the snapshot has a different version.
+    """
+    # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
+    # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
+    # afterwards.
+    build = ControlPlaneBuilder(restored.plan, planes, target=restored.target)
+    places = {restored.target or plane.data for plane in planes}
+
+    if source:
+        servers = () if source in build.servers else build.servers
+        before = SnapshotParams(file=comparison.before, reason="pre-restore", hosts=hosts, control_planes=servers)
+        build.add(source, before, STAGE_S)
+    # Before every other change: an undo starts all components, and needs their manifests.
+    build.collect_manifests(moved or {})
+    build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` next to the live data, while etcd is still up
+    build.stop_all()  # API servers and their clients, then etcd
+    build.on_members(lambda plane: steps.SwapParams(stopped=build.latest(plane.name, StopParams)), SWAP_S)
+    build.start_all(revision)  # etcd, API servers, their clients
+    # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
+    if len(places) == 1 and places != {DATA} and not any(plane.units for plane in planes):
+        build.on_first(steps.DataDirParams(path=places.pop()), FILE_S)
+    if version:
+        build.add(build.servers[0], version, FILE_S)
+    build.on_first(comparison, STAGE_S)
+    build.clean_up()
+    return build.plan(KIND, f"restore {comparison.snapshot} on {restored.cluster_name}")
+
+
+class ControlPlaneBuilder(PlanBuilder):
+    """Builds waves in which every control plane node performs the same step."""
+
+    def __init__(self, plan: str, planes: Sequence[ControlPlane], *, target: str = "", of_run: str = "") -> None:
+        super().__init__(plan=plan, target=target, of_run=of_run)
+        self._planes = {plane.name: plane for plane in planes}
+        self.members = tuple(plane.name for plane in planes if "etcd" in plane.components)
+        self.servers = tuple(plane.name for plane in planes if SERVERS[0] in plane.components)
+
+    def collect_manifests(self, moved: Mapping[str, Sequence[MovedManifest]]) -> None:
+        lanes = []
+        for node, manifests in moved.items():
+            if manifests:
+                params = steps.CollectManifestsParams(tuple((m.component, m.sha256, m.path) for m in manifests))
+                lanes.append([self.step(node, params, FILE_S)])
+        if lanes:
+            self.wave(*lanes)
+
+    def stop_all(self, *, back: bool = False) -> None:
+        """Stop etcd's clients, then etcd. With `back`, only on hosts that have old data to put back."""
+        # A host without a member has no old data to decide by.
+        self._on_hosts_of(
+            SERVERS, lambda p, names: StopParams(names=names, back=back and p.name in self.members), STOP_S
+        )
+        self.on_members(StopParams(names=("etcd",), back=back), STOP_S)
+
+    def start_all(self, revision: int) -> None:
+        """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
+        self.on_members(StartParams(names=("etcd",)), START_S)
+        self.on_first(steps.QuorumParams(members=self.members, revision=revision), QUORUM_S)
+        self._on_hosts_of(SERVERS[:1], lambda _, names: StartParams(names=names), START_S)
+        self.add(self.servers[0], gate(self.servers, "api"), GATE_S)
+        self._on_hosts_of(SERVERS[1:], lambda _, names: StartParams(names=names), START_S)
+        for params in last_gates(self.servers, self.members):
+            self.add(params.control_planes[0], params, GATE_S)
+
+    def clean_up(self) -> None:
+        self.on_members(TidyParams(), FILE_S)
+        self.on_first(UnstageParams(), FILE_S)
+
+    def on_members(self, params: Params | Callable[[ControlPlane], Params], timeout_s: float) -> None:
+        planes = [self._planes[name] for name in self.members]
+        self.wave(*([self.step(p.name, params(p) if callable(params) else params, timeout_s)] for p in planes))
+
+    def _on_hosts_of(
+        self, components: Sequence[str], params: Callable[[ControlPlane, tuple[str, ...]], Params], timeout_s: float
+    ) -> None:
+        """Add a wave of the hosts that have some of these components. `params` gets each host with those it has."""
+        own = ((p, tuple(name for name in components if name in p.components)) for p in self._planes.values())
+        if lanes := [[self.step(plane.name, params(plane, names), timeout_s)] for plane, names in own if names]:
+            self.wave(*lanes)
+
+    def on_first(self, params: Params, timeout_s: float) -> None:
+        self.add(self.members[0], params, timeout_s)
+
+    def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
+        """Create a step, and fill in the parameters that describe its control plane node."""
+        if isinstance(params, HostParams):
+            plane = self._planes[node]
+            own: dict[str, Any] = {
+                "name": plane.member,
+                "peer": plane.peer,
+                "data": plane.data,
+                "by_kubelet": plane.api_serves,
+            }
+            known = {name: value for name, value in own.items() if name in params.__struct_fields__}
+            known |= {"address": plane.address, "provider": plane.provider, "units": plane.units}
+            params = msgspec.structs.replace(params, **known)
+        return super().step(node, params, timeout_s, mark or _components_mark(params))
+
+
+def _components_mark(params: Params) -> str:
+    """Return the mark that makes the screen show which components a step stops or starts."""
+    if isinstance(params, StopParams | StartParams) and params.ACTION.startswith("restore."):
+        return ":" + ",".join(params.names)
+    return ""
+
+
+def gate(names: Iterable[str], *checks: str) -> GateParams:
+    """Return a health check for these control plane nodes, without a baseline or a version."""
+    return GateParams(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, noted="")
+
+
+def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[GateParams, ...]:
+    """Return the health checks for these API server and etcd hosts: a single one if they are the same hosts."""
+    if set(servers) == set(members):
+        return (gate(members, "api", "etcd"),)
+    return (gate(servers, "api"), gate(members, "etcd"))
+
+
+def initial_cluster(planes: Iterable[ControlPlane]) -> str:
+    """Return the value of `--initial-cluster` for these members."""
+    return ",".join(f"{plane.member}={plane.peer}" for plane in planes if "etcd" in plane.components)
+
+
+def begun(plan: Plan, previous: Previous) -> bool:
+    """Return whether etcd was started on the restored data. Until then, a failed restore is undone automatically."""
+    return any(step.id in previous for step in plan.steps_of(StartParams) if "etcd" in step.params.names)
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Put the old data back, and start the control plane on it."""
+    if not any(s.id in previous for s in plan.steps() if s.action.startswith("restore.")):
+        return Plan("release", f"release {run}", ())
+    planes, first = _restored(plan)
+    build = ControlPlaneBuilder(first.plan, planes, target=first.target, of_run=run)
+    source = next((s.node for s in plan.steps_of(SnapshotParams)), "")
+    served = begun(plan, previous)
+    # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
+    raised = served and source in {plane.name for plane in planes}
+
+    if served:  # until then nobody could delete the old data
+        build.on_members(steps.KeptParams(snapshot=bool(source)), FILE_S)
+    if raised:  # above any revision that clients have seen since; prepared while the restored cluster is still up
+        # All copies come from one database: the databases of several members would not form one cluster.
+        file = f"{first.file.rpartition('/')[0]}/{first.plan}.old.db"
+        build.add(source, steps.FetchOldDataParams(file=file), STAGE_S)
+        # If the last revision was unknown, the restored data began that far above their snapshot.
+        bump = RAISED + (first.bump if first.bump >= RAISED else 0)
+        copy = steps.RaiseParams(
+            file=file, cluster=first.cluster, token=f"{first.token}-back", bump=bump, trailer=False
+        )
+        build.on_members(copy, STAGE_S)
+    if served:
+        build.stop_all(back=True)
+    build.on_members(
+        lambda p: steps.PutOldDataBackParams(stopped=build.latest(p.name, StopParams), raised=raised, served=served),
+        SWAP_S,
+    )
+    build.start_all(0)
+    if first.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
+        build.on_first(steps.DataDirParams(path=first.data), FILE_S)
+    build.clean_up()
+    return build.plan("release", f"release {run}")
+
+
+def confirm(run: str, plan: Plan) -> Plan:
+    """Delete the old data, once the operator is satisfied with the restore."""
+    planes, first = _restored(plan)
+    build = ControlPlaneBuilder(first.plan, planes, target=first.target)
+    build.on_members(steps.ForgetParams(), SWAP_S)
+    return build.plan("confirm", f"delete the old data of {run}")
+
+
+def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageParams]:
+    """Return the control plane nodes of a restore, and how the first of them was restored."""
+    stages = {step.node: step.params for step in plan.steps_of(steps.StageParams)}
+    stops = list(plan.steps_of(StopParams))
+    planes = []
+    for node, p in {step.node: step.params for step in stops}.items():
+        member = (stages[node].name, stages[node].peer) if node in stages else ("", "")
+        components = tuple(name for step in stops if step.node == node for name in step.params.names)
+        planes.append(ControlPlane(node, *member, p.data, p.address, p.provider, components=components, units=p.units))
+    return planes, next(iter(stages.values()))

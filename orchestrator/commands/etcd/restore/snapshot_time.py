@@ -1,0 +1,39 @@
+"""Estimate when a snapshot without a record was taken."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from orchestrator.maintenance.snapshots.contents import ROOT, form_of
+from orchestrator.maintenance.snapshots.mvcc import fields
+from orchestrator.maintenance.snapshots.snapshot import entries
+
+#: The protobuf tags that lead to `spec.renewTime.seconds`. Source: k8s.io/apimachinery, `runtime.Unknown`: the object
+#: is field 2, after `k8s` and a zero byte. k8s.io/api, coordination/v1: `spec` is field 2, and `renewTime` its field 4.
+_RENEW_TIME = (0x12, 0x12, 0x22, 0x08)
+_MAGIC_BYTES = 4
+#: The year 3000. A larger number is not a time, and may be too large to format.
+_LATEST = 32_503_680_000
+
+
+def last_heartbeat(path: Path, *, trailer: bool = True) -> float | None:
+    """Return when a Lease in the snapshot was last renewed; None if none is readable.
+
+    Kubelets and leaders renew theirs every few seconds, so this is close to the time of the snapshot.
+    """
+    leases = entries(path, trailer=trailer, prefix=f"{ROOT}leases/".encode())
+    times = [at for lease in leases if (at := _renew_time(lease.value)) is not None]
+    # Entries come in the order of their last change. The highest time could be that of a node with a wrong clock.
+    return times[-1] if times else None
+
+
+def _renew_time(value: bytes) -> int | None:
+    if form_of(value) != "protobuf":
+        return None
+    start, stop = _MAGIC_BYTES, len(value)
+    try:
+        for wanted in _RENEW_TIME:
+            start, stop = {tag: (first, last) for tag, first, last in fields(value, start, stop)}[wanted]
+    except (KeyError, ValueError):
+        return None
+    return start if start < _LATEST else None  # for a number, `fields` returns the value instead of a position

@@ -1,0 +1,69 @@
+"""The text above the confirmation of a restore or a rebuild."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+
+from orchestrator.accepting import shown_name
+from orchestrator.commands.etcd.restore.snapshot_time import last_heartbeat
+from orchestrator.commands.etcd.restore.steps import CompareParams
+from orchestrator.engine.plan import Plan
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.output.text import ago
+
+_DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"
+
+
+def restore_summary(plan: Plan, verified: VerifiedSnapshot, *, accepted: Collection[str], now: float) -> str:
+    """Describe a restore: which snapshot, what is lost, and what happens in which order."""
+    params = next(plan.steps_of(CompareParams)).params
+    if verified.record:
+        taken = _time(verified.record.at, now)
+    elif (heartbeat := last_heartbeat(verified.path, trailer=verified.trailer)) is not None:
+        taken = f"about {_time(heartbeat, now)}, judging by its Leases"
+    else:
+        taken = "unknown"
+    steps = [f"Back up the current state from {step.node}" for step in plan.steps_of(SnapshotParams)]
+    kept = f"Switch etcd to {params.target}" if params.target else "Replace etcd's data"
+    steps += [
+        f"Stop the control plane and etcd on {', '.join(sorted(plan.nodes()))}",
+        f"{kept}, and keep the old data for an undo",
+        "Start etcd, then the control plane",
+    ]
+    head = [
+        f"restore etcd from {params.snapshot}",
+        f"Taken:     {taken}",
+        _DATA_LOSS,
+        "Downtime:  the API, usually less than a minute; pods keep running",
+    ]
+    return layout(head, steps, accepted)
+
+
+def rebuild_summary(plan: Plan, snapshot: str, record: Record | None, *, accepted: Collection[str], now: float) -> str:
+    """Describe a rebuild on new machines."""
+    head = [
+        f"rebuild the control plane from {snapshot}",
+        f"Taken:     {_time(record.at, now) if record else 'unknown'}",
+        _DATA_LOSS,
+    ]
+    steps = [
+        f"Install the recovery set and the snapshot on {', '.join(plan.nodes())}",
+        "Start etcd, then the control plane",
+        "Wait for the kubelets, including those of surviving workers",
+    ]
+    return layout(head, steps, accepted)
+
+
+def layout(head: Sequence[str], steps: Sequence[str], accepted: Collection[str]) -> str:
+    """Join the first lines, the numbered steps, and the names from --accept."""
+    lines = [*head, *(f"  {number}. {step}" for number, step in enumerate(steps, start=1))]
+    if accepted:
+        lines.append(f"Accepted:  {', '.join(map(shown_name, accepted))}")
+    return "\n".join([*lines, ""])
+
+
+def _time(at: float, now: float) -> str:
+    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC ({ago(now - at)} ago)"

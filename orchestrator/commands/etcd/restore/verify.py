@@ -1,0 +1,120 @@
+"""Inspect a cluster after a restore: which objects changed, and which problems remain."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.etcd.restore.checks import RestoredCluster, RestoreFinding, findings, renewed_leases
+from orchestrator.commands.etcd.restore.output import report
+from orchestrator.commands.etcd.restore.steps import (
+    CompareParams,
+    ForgetOldData,
+    ForgetParams,
+    StageParams,
+    comparison_path,
+)
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import ApiError, HostError
+from orchestrator.maintenance.health.health_gate import LEADERS
+from orchestrator.maintenance.snapshots import diff
+from orchestrator.output.run_result import OldDataShape, RestoreReportShape
+
+#: How long to wait for temporary problems. Seen: leaders after 20 s, kubelets within 10 s, pods within 30 s.
+SETTLE_S = 90.0
+#: The cluster must be healthy for this long, because for a few seconds the API returns the snapshot's state.
+STABLE_S = 5.0
+PAUSE_S = 1.0
+
+
+def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], None]) -> RestoreReportShape:
+    """Report the state after a completed restore. First wait for temporary problems to resolve themselves."""
+    step = next(plan.steps_of(CompareParams), None)
+    changes = diff.RestoreDiff(unknown="there is no comparison, or `etcd cleanup` has deleted it")
+    if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
+        changes = diff.decode(path.read_bytes(), str(path))
+    shown = step.params.shown if step else ()
+    command = str(suggest.orchestrator("etcd diff", changes.before, *shown)) if changes.before and shown else ""
+    findings = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
+    return report(run, step.params.snapshot if step else "", changes, command, findings, _old_data(app, plan))
+
+
+def forget(app: Connection, plan: Plan) -> None:
+    """Delete the comparison of the restore whose old data this plan deletes."""
+    for name in {s.params.plan for s in plan.steps_of(ForgetParams)}:
+        comparison_path(app.read_only, name).unlink(missing_ok=True)
+
+
+def _wait_for_findings(
+    app: Connection, run: str, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
+) -> tuple[RestoreFinding, ...]:
+    """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
+    probe = _ClusterProbe(app.read_only, changes, dead)
+    clock = app.clock
+    end, stable_since, last = clock.now() + SETTLE_S, clock.now(), ""
+    while True:
+        try:
+            current = findings(probe())
+        except ApiError as err:
+            remedy = f"to print this report again: {suggest.orchestrator('resume', run)}"
+            text = f"the cluster could not be read: {err}"
+            current = (RestoreFinding("ApiUnread", text, remedy, passes=err.retryable),)
+        passing = [finding.text for finding in current if finding.passes]
+        if passing:
+            stable_since = clock.now()
+            if passing[0] != last:
+                last = passing[0]
+                say(f"Waiting for the cluster to recover: {last}")
+        if clock.now() >= (end if passing else stable_since + STABLE_S):
+            return current
+        clock.sleep(PAUSE_S)
+
+
+class _ClusterProbe:
+    """Reads the cluster repeatedly. A lease that was renewed once is not read again."""
+
+    def __init__(self, reader: ClusterReader, changes: diff.RestoreDiff, dead: tuple[str, ...]) -> None:
+        self._reader = reader
+        self._changes = changes
+        self._dead = dead
+        self._first: dict[str, float | None] = {}
+        self._renewed: frozenset[str] = frozenset()
+
+    def __call__(self) -> RestoredCluster:
+        reader, nodes, volumes = self._reader, self._changes.nodes, self._changes.volumes
+        current = reader.nodes()
+        names = [n.name for n in current if n.name not in self._dead]
+        # No node has a slash in its name.
+        leases = {name: reader.kubelet_lease(name) for name in names if name not in self._renewed}
+        leases |= {f"/{name}": reader.leader_lease(name) for name in LEADERS if f"/{name}" not in self._renewed}
+        renewals = {name: lease.at if lease else None for name, lease in leases.items()}
+        self._first = renewals | self._first
+        self._renewed |= renewed_leases(self._first, renewals)
+        return RestoredCluster(
+            nodes=current,
+            pods=reader.pods(),
+            workloads=reader.workloads(),
+            silent=frozenset(names) - self._renewed,
+            still=tuple(n for n in LEADERS if f"/{n}" not in self._renewed and self._first[f"/{n}"] is not None),
+            dead=self._dead,
+            nodes_lost=nodes.get(diff.LOST, ()),
+            nodes_back=nodes.get(diff.BACK, ()),
+            volumes_lost=volumes.get(diff.LOST, ()),
+            volumes_back=volumes.get(diff.BACK, ()),
+        )
+
+
+def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
+    steps = {s.node: s for s in plan.steps_of(StageParams)}
+
+    def read(node: str) -> OldDataShape:
+        try:
+            facts = ForgetOldData().probe(app.read_only, steps[node])
+        except HostError as err:
+            return OldDataShape(node, None, None, str(err))
+        return OldDataShape(node, facts["old"] or None, facts["before_bytes"] if facts["old"] else None, "")
+
+    return run_all(list(steps), read).values()

@@ -1,0 +1,175 @@
+"""`orchestrator forecast`."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, cast
+
+import typer
+
+from orchestrator.accepting import accepted_names
+from orchestrator.cli.context import application, split
+from orchestrator.cli.declare import command
+from orchestrator.cli.drain_flags import (
+    Despite,
+    DrainFlags,
+    EmptyDir,
+    EvictionRequests,
+    Force,
+    MaxUnavailable,
+    MoveFirstOf,
+    MoveFirstOption,
+    ReplacementTimeout,
+    WaitForJobs,
+    drain_params,
+)
+from orchestrator.cli.node_selection import NodeSelection, known_nodes
+from orchestrator.cli.options import PATIENCE_S, Accept, Common
+from orchestrator.cli.output import say, show
+from orchestrator.cluster.connection import DryRun
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.drain.eviction_requests import RequestMode
+from orchestrator.maintenance.eviction.params import AT_RISK, MoveFirst
+from orchestrator.maintenance.eviction.waves import WaveSize, parse_size, waves
+from orchestrator.maintenance.forecast import node_loss, output, plan
+from orchestrator.maintenance.forecast.survey import FactSource, read_facts, read_nodes, survey
+from orchestrator.output.text import room
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from orchestrator.commands.forecast.saved import ClusterFiles
+    from orchestrator.kube.model import Node
+
+_EVENT = "What to simulate"
+
+Drain = Annotated[
+    bool, typer.Option("--drain", rich_help_panel=_EVENT, help="The nodes are drained and stay cordoned (default).")
+]
+Reboot = Annotated[
+    bool,
+    typer.Option(
+        "--reboot", rich_help_panel=_EVENT,
+        help="Each node is drained and then uncordoned, as in reboot, os-upgrade and upgrade.",
+    ),
+]  # fmt: skip
+Remove = Annotated[
+    bool, typer.Option("--remove", rich_help_panel=_EVENT, help="The nodes are drained and removed permanently.")
+]
+Lost = Annotated[
+    bool, typer.Option("--lost", rich_help_panel=_EVENT, help="The nodes lose power, and nobody intervenes.")
+]
+Pods = Annotated[bool, typer.Option("--pods", help="Also list each pod. -o json always includes them.")]
+Files = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--from", metavar="FILE",
+        help="Read saved objects from a file, a directory or - (stdin) instead of a cluster. Can be repeated.",
+    ),
+]  # fmt: skip
+
+_NO_DRY_RUNS = (
+    "Dry runs are not possible with files. A quota, admission policy, service mesh or network policy that was not "
+    "saved could keep replacements from starting first."
+)
+
+
+@command(
+    "orchestrator forecast node-1",
+    "orchestrator forecast -l pool=blue --reboot --max-unavailable 2",
+    "orchestrator forecast node-1 --lost --from cluster.json",
+    exits={0: "The command would start", 20: "The command would be refused"},
+)
+def forecast(
+    selection: NodeSelection,
+    drain: Drain = False,
+    reboot: Reboot = False,
+    remove: Remove = False,
+    lost: Lost = False,
+    pods: Pods = False,
+    files: Files = None,
+    force: Force = False,
+    delete_emptydir_data: EmptyDir = False,
+    max_unavailable: MaxUnavailable = "1",
+    move_first: MoveFirstOption = MoveFirst.AUTO,
+    move_first_of: MoveFirstOf = None,
+    wait_for_jobs: WaitForJobs = "0",
+    eviction_requests: EvictionRequests = RequestMode.OFF,
+    replacement_timeout: ReplacementTimeout = "5m",
+    accept: Accept = None,
+    despite: Despite = None,
+    *,
+    common: Common,
+) -> None:
+    """Show the impact of a drain, reboot, removal or power loss on each workload. Nothing is changed.
+
+    The impact is one of: data loss, blocked, unknown, delayed, downtime, rescheduled, stays. Every command that drains
+    nodes makes the same forecast first, and refuses to start on "data loss" or "blocked".
+    """
+    selection.check()
+    accepted_names(accept, (), limited=[AT_RISK])
+    events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
+    if len(events) > 1:
+        raise BadUsage(f"--{events[0]} and --{events[1]} cannot be combined", remedy="use only one of them")
+    event, size = next(iter(events), "drain"), parse_size(max_unavailable)
+    if event in ("remove", "lost") and size != WaveSize(1):
+        raise BadUsage(f"--max-unavailable cannot be used with --{event}", remedy="remove --max-unavailable")
+    flags = DrainFlags(
+        force=force,
+        delete_emptydir_data=delete_emptydir_data,
+        move_first=move_first,
+        move_first_of=move_first_of,
+        wait_for_jobs=wait_for_jobs,
+        eviction_requests=eviction_requests,
+        replacement_timeout=replacement_timeout,
+        accept=accept,
+        despite=despite,
+    )
+    params, source = drain_params(flags), _source(files, common)
+    known = read_nodes(source)
+    names = _selected(selection, known)
+    facts = read_facts(source, time.time(), drained={*names}, removed=remove)
+    if lost:
+        found = node_loss.forecast(facts, names)
+    elif reboot:
+        planes = {node.name for node in known if node.control_plane}
+        workers = [name for name in names if name not in planes]
+        stages = plan.rebooted(workers, size.of(len(names)), [name for name in names if name in planes])
+        found = survey(source, stages, params, facts.now).forecast
+    else:
+        stages = plan.drained(waves(names, size, facts.pods), removed=remove)
+        found = survey(source, stages, params, facts.now).forecast
+    if files:
+        moves = any(each.moves_first for node in found.handlings.values() for each in node.values())
+        unchecked = [_NO_DRY_RUNS] if moves else []
+        found = replace(found, notes=(*cast("ClusterFiles", source).notes(), *found.notes, *unchecked))
+    text = output.text(found, event, pods=pods or common.verbose, width=None if common.wide else room())
+    show(common.output, output.document(found, event), text, verbatim=True)
+    if found.refused:
+        raise typer.Exit(Refused.exit_code)
+
+
+def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...]:
+    """Apply the selection to a list of nodes. `NodeSelection.resolve` needs a cluster, and these may be from files."""
+    known, selector = [node.name for node in nodes], parse_selector("--selector", selection.selector)
+    named = known_nodes(selection.nodes or (), known)
+    skipped = known_nodes(split(selection.skip_nodes), known)
+    matching = named or [node.name for node in nodes if selector.holds(node.labels)]
+    if names := tuple(name for name in matching if name not in skipped):
+        return names
+    problem = "all selected nodes are skipped" if matching else f"no node matches the selector {selection.selector}"
+    if not selection.allow_empty:
+        raise BadUsage(problem, remedy="check the selection, or pass --allow-empty")
+    say(f"{problem}: nothing to do")
+    raise typer.Exit
+
+
+def _source(files: list[Path] | None, common: Common) -> FactSource:
+    if not files:
+        return application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT).reader
+    from orchestrator.commands.forecast.saved import read_files  # noqa: PLC0415  slow to import
+
+    return read_files(files)

@@ -1,0 +1,15 @@
+"""`forecast`."""
+
+from orchestrator.features import Command, Feature
+from orchestrator.kube import permissions as need
+
+FEATURE = Feature(
+    commands=(Command("forecast", "Show the impact of a drain on each workload", "commands.forecast.cli:forecast"),),
+    permissions={
+        "forecast": need.with_forecast(
+            *need.rules("", "nodes", "list"),
+            *need.rules("", "pods", "list"),
+            *need.rules("policy", "poddisruptionbudgets", "list"),
+        )
+    },
+)

@@ -1,0 +1,196 @@
+"""A cluster as files, such as `kubectl get -o json` writes them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from orchestrator.commands.forecast import saved_gaps
+from orchestrator.commands.forecast.saved_input import read_sources
+from orchestrator.commands.forecast.saved_objects import (
+    CONFIG_MAP,
+    DEPLOYMENT,
+    NODE,
+    POD,
+    WEBHOOKS,
+    SavedObjects,
+    display_name,
+    save_hint,
+)
+from orchestrator.decoding import decoder
+from orchestrator.errors import ApiForbidden, BadUsage
+from orchestrator.kube import wire, wirescheduling
+from orchestrator.kube.admission import Refusal
+from orchestrator.kube.model import (
+    AUTOSCALER_STATUS,
+    Budget,
+    Deployment,
+    EvictionRequest,
+    MoveRecord,
+    Node,
+    PersistentVolume,
+    Pod,
+    PolicySelector,
+    Service,
+    Webhook,
+    Workload,
+)
+from orchestrator.kube.recent import RecentReads
+from orchestrator.kube.wirepods import PodObject
+from orchestrator.kube.workloads import LISTED
+
+__all__ = ["ClusterFiles", "read_files"]
+
+T = TypeVar("T")
+F = TypeVar("F")
+
+
+def read_files(sources: Iterable[Path]) -> ClusterFiles:
+    """Read JSON or YAML files, directories of them, exports, and standard input (`-`)."""
+    return ClusterFiles(read_sources(list(sources)))
+
+
+class ClusterFiles:
+    """Implements `forecast.survey.FactSource`.
+
+    A reader raises ApiForbidden if a kind that the cluster must have was not saved. `notes` reports all other gaps.
+    """
+
+    def __init__(self, objects: SavedObjects | Iterable[tuple[str, Mapping[str, Any]]]) -> None:
+        """Accept objects, each with the name of its file. Of two with the same name, the later one is used."""
+        self._saved = objects if isinstance(objects, SavedObjects) else SavedObjects(objects)
+        self._volumes_needed = False
+        self._recent = RecentReads()
+        for kind in (NODE, POD):
+            found = self._saved.manifests(kind)
+            if not any(manifest.get("status") for manifest in found):
+                what = "with a status" if found else "at all"
+                causes = "".join(f" ({problem})" for problem in self._saved.problems)
+                message = f"the files contain no {kind[0].lower()}s {what}{causes}"
+                raise BadUsage(message, remedy=save_hint())
+
+    def notes(self) -> tuple[str, ...]:
+        """Return what is missing from the files. Call it after the readers: only then are volumes checked."""
+        gaps = saved_gaps.find(self._saved, self.pods(), self.budgets(), self._services())
+        if self._volumes_needed:
+            gaps += saved_gaps.find_in_volumes(self._saved, self.pods(), self._volumes())
+        return (*self._saved.problems, *gaps)
+
+    def _require(self, kind: str, group: str) -> None:
+        if not self._saved.has((kind, group)):
+            raise ApiForbidden(f"the files contain no {kind}", remedy=save_hint())
+
+    def _read(self, kind: str, group: str, shape: type[T], convert: Callable[[T], F]) -> list[F]:
+        """Decode and convert the objects of a kind."""
+        found = []
+        for path, manifest in self._saved.with_paths((kind, group)):
+            try:
+                found.append(convert(decoder(shape).decode(msgspec.json.encode(manifest))))
+            except (msgspec.MsgspecError, ValueError, KeyError, TypeError, RecursionError) as err:
+                cause = f"the field {err} is missing" if isinstance(err, KeyError) else str(err)
+                remedy = f"fix the file, or {save_hint()}"
+                raise BadUsage(f"{path}: {kind} {display_name(manifest)}: {cause}", remedy=remedy) from err
+        return found
+
+    def nodes(self) -> tuple[Node, ...]:
+        return tuple(sorted(self._read("Node", "", wire.NodeObject, _node), key=lambda node: node.name))
+
+    def pods(self) -> tuple[Pod, ...]:
+        return self._pods
+
+    @cached_property
+    def _pods(self) -> tuple[Pod, ...]:
+        return tuple(self._read("Pod", "", PodObject, _pod))
+
+    def budgets(self) -> tuple[Budget, ...]:
+        return tuple(self._read("PodDisruptionBudget", "policy", wire.BudgetObject, wire.BudgetObject.fact))
+
+    def workloads(self) -> tuple[Workload, ...]:
+        if saved_gaps.lacks_all_controllers(self._saved):
+            raise ApiForbidden("the files contain no controllers", remedy=save_hint())
+        found: list[Workload] = []
+        for kind, group in sorted(LISTED):
+            found += self._read(kind, group, wire.WorkloadObject, partial(wire.WorkloadObject.fact, kind=kind))
+        return tuple(found)
+
+    def deployments(self, namespace: str) -> tuple[Deployment, ...]:
+        if any(owner.kind == DEPLOYMENT for owner in self._saved.pods_by_owner):
+            self._require(*DEPLOYMENT)
+        return tuple(self._read("Deployment", "apps", wire.DeploymentObject, wire.DeploymentObject.fact))
+
+    def services(self, namespace: str) -> tuple[Service, ...]:
+        self._require("Service", "")  # every cluster has default/kubernetes
+        return self._services()
+
+    def _services(self) -> tuple[Service, ...]:
+        found = self._read("Service", "", wire.ServiceObject, wire.ServiceObject.fact)
+        return tuple(service for service in found if service.selector)
+
+    def volumes(self) -> tuple[PersistentVolume, ...]:
+        if any(pod.claims for pod in self.pods()):
+            self._require("PersistentVolume", "")
+        self._volumes_needed = True
+        return self._volumes()
+
+    def _volumes(self) -> tuple[PersistentVolume, ...]:
+        return tuple(self._read("PersistentVolume", "", wirescheduling.VolumeObject, wirescheduling.VolumeObject.fact))
+
+    def webhooks(self) -> tuple[Webhook, ...]:
+        shape = wirescheduling.WebhooksObject
+        configurations = [hooks for kind, group in WEBHOOKS for hooks in self._read(kind, group, shape, shape.facts)]
+        return tuple(hook for hooks in configurations for hook in hooks)
+
+    def namespaces(self) -> Mapping[str, Mapping[str, str]]:
+        self._require("Namespace", "")
+        found = self._read("Namespace", "", wirescheduling.NamedObject, lambda namespace: namespace.metadata)
+        return {metadata.name: metadata.labels or {} for metadata in found}
+
+    def autoscaled(self) -> bool:
+        return self._saved.get(CONFIG_MAP, "kube-system", AUTOSCALER_STATUS) is not None
+
+    def policies(self) -> tuple[PolicySelector, ...]:
+        found = self._read("NetworkPolicy", "networking.k8s.io", wire.PolicyObject, lambda p: [*p.selectors()])
+        return tuple(selector for selectors in found for selector in selectors)
+
+    def policy_engines(self) -> tuple[str, ...]:
+        return ()
+
+    def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
+        return None
+
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
+        return None
+
+    def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
+        return ()
+
+    def recent_reads(self) -> RecentReads:
+        return self._recent
+
+
+def _node(decoded: wire.NodeObject) -> Node:
+    _check_quantities(decoded.status.allocatable)
+    return decoded.fact()
+
+
+def _pod(decoded: PodObject) -> Pod:
+    spec = decoded.spec
+    containers = (*(spec.containers or ()), *(spec.init_containers or ()))
+    for resources in (spec.resources, *(container.resources for container in containers)):
+        _check_quantities(resources.requests if resources else None)
+    try:
+        return decoded.fact()
+    except msgspec.MsgspecError as err:
+        raise ValueError(f"the rules of a pod cannot be read: {err}") from err
+
+
+def _check_quantities(quantities: Mapping[str, str | float] | None) -> None:
+    """Refuse what `wire.quantity` turns into NaN, which would make every comparison false."""
+    for resource, value in (quantities or {}).items():
+        if math.isnan(wire.quantity(str(value))):
+            raise ValueError(f"invalid quantity for {resource}: {value!r}")

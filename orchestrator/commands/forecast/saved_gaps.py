@@ -1,0 +1,241 @@
+"""Find what is missing from saved files, by comparing their objects with each other. Pure.
+
+`kubectl get` leaves no trace of a kind without objects, so some notes can only say "if". Their commands use `--raw`,
+whose response has the kind even if the list is empty: following a note always removes it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from orchestrator import suggest
+from orchestrator.commands.forecast.saved_objects import (
+    CONFIG_MAP,
+    DEPLOYMENT,
+    JOB,
+    NAMESPACE,
+    NODE,
+    PDB,
+    POD,
+    REPLICA_SET,
+    SERVICE,
+    VOLUME,
+    WEBHOOKS,
+    Kind,
+    SavedObjects,
+    SavedOwner,
+    display_name,
+    kind_of,
+    namespace_of,
+)
+from orchestrator.kube.model import AUTOSCALER_STATUS, Budget, PersistentVolume, Pod, Service
+from orchestrator.kube.workloads import LISTED
+from orchestrator.text import names
+
+#: The status field in which a controller counts its pods, if it is not `replicas`.
+_POD_COUNT = {"DaemonSet": "currentNumberScheduled", "Job": "active"}
+#: How the forecast treats an object without a status.
+_WITHOUT_STATUS = {
+    NODE: "They count as not Ready.",
+    POD: "They count as not Ready.",
+    PDB: "The forecast cannot tell how many evictions they allow.",
+    DEPLOYMENT: "The forecast cannot tell whether they are in a rollout.",
+    JOB: "The forecast assumes that none of their pods has failed.",
+}
+_NAMESPACES_WITHOUT_PODS = {"kube-public", "kube-node-lease"}
+#: The `providerID` of nodes that no Cluster Autoscaler manages.
+_LOCAL_PROVIDERS = ("kind://", "k3s://")
+
+
+def find(saved: SavedObjects, pods: Sequence[Pod], pdbs: Sequence[Budget], services: Sequence[Service]) -> list[str]:
+    """Return a note for each gap, except for kinds whose reader raises ApiForbidden."""
+    pods_by_namespace: dict[str, list[Pod]] = defaultdict(list)
+    for pod in pods:
+        pods_by_namespace[pod.namespace].append(pod)
+    return [
+        *_missing_pdbs(saved),
+        *_missing_namespaces(saved),
+        *_missing_pods(saved, pods_by_namespace, pdbs),
+        *_missing_nodes(saved, pods),
+        *_missing_controllers(saved),
+        *_missing_services(saved),
+        *_missing_webhooks(saved, pods_by_namespace, services),
+        *_missing_autoscaler(saved, pods),
+        *_missing_fields(saved),
+        *_missing_managed_fields(saved, pods),
+    ]
+
+
+def find_in_volumes(saved: SavedObjects, pods: Sequence[Pod], volumes: Sequence[PersistentVolume]) -> list[str]:
+    """Return a note if PersistentVolumes are missing."""
+    if not saved.has(VOLUME):
+        return [f"The files contain no PersistentVolumes, so unused local volumes are not reported. {_save(VOLUME)}"]
+    used = {f"{pod.namespace}/{claim}" for pod in pods if pod.node and not pod.finished for claim in pod.claims}
+    if missing := sorted(used - {volume.claim for volume in volumes}):
+        return [f"The PersistentVolumes of these PVCs are not in the files: {names(missing)}. {_save(VOLUME)}"]
+    return []
+
+
+def lacks_all_controllers(saved: SavedObjects) -> bool:
+    """Return whether pods have controllers, but no kind of controller was saved."""
+    return not any(map(saved.has, LISTED)) and bool(saved.pods_by_owner)
+
+
+def _save_pods() -> str:
+    return f"Save all pods with: {suggest.kubectl('get pods -A -o json --show-managed-fields')} > pods.json"
+
+
+def _save(*kinds: Kind) -> str:
+    commands = []
+    for kind, group in kinds:
+        resource = f"{kind.lower()}s"
+        prefix = f"/apis/{group}" if group else "/api"
+        commands.append(f"{suggest.kubectl('get --raw', f'{prefix}/v1/{resource}')} > {resource}.json")
+    return f"Save them and add them with --from: {'; '.join(commands)}"
+
+
+def _only_from(what: str, namespaces: set[str]) -> str:
+    noun = "namespace" if len(namespaces) == 1 else "namespaces"
+    return f"The files contain {what} only from {noun} {names(sorted(namespaces))}, as if saved without -A."
+
+
+def _from_one_namespace(saved: SavedObjects, kind: Kind) -> bool:
+    """Return whether a kind may have been saved without -A, although the pods were not."""
+    if kind in saved.cluster_wide or kind in saved.typed_lists:
+        return False
+    return len(saved.namespaces_with(kind)) == 1 and len(saved.namespaces_with(POD)) > 1
+
+
+def _missing_pdbs(saved: SavedObjects) -> Iterator[str]:
+    if not saved.has(PDB):
+        yield f"The files contain no PodDisruptionBudgets. If the cluster has any, they may block a drain. {_save(PDB)}"
+    elif _from_one_namespace(saved, PDB):
+        yield f"{_only_from('PodDisruptionBudgets', saved.namespaces_with(PDB))} {_save(PDB)}"
+
+
+def _missing_services(saved: SavedObjects) -> Iterator[str]:
+    if _from_one_namespace(saved, SERVICE):
+        yield f"{_only_from('Services', saved.namespaces_with(SERVICE))} {_save(SERVICE)}"
+
+
+def _missing_namespaces(saved: SavedObjects) -> Iterator[str]:
+    known = {manifest["metadata"]["name"] for manifest in saved.manifests(NAMESPACE)}
+    with_pods = saved.namespaces_with(POD)
+    # Where controllers were saved, `_missing_pods` checks their pods.
+    unchecked = known - saved.namespaces_with(POD, *LISTED) - _NAMESPACES_WITHOUT_PODS
+    if POD not in saved.cluster_wide and (unchecked or not known):
+        yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_save_pods()}"
+    if saved.has(NAMESPACE) and (missing := sorted(with_pods - known)):
+        yield f"These Namespaces are not in the files: {names(missing)}. Their labels are unknown. {_save(NAMESPACE)}"
+
+
+def _missing_pods(saved: SavedObjects, pods: dict[str, list[Pod]], pdbs: Sequence[Budget]) -> Iterator[str]:
+    short = []
+    for kind in sorted(LISTED):
+        for manifest in saved.manifests(kind):
+            if kind == REPLICA_SET and manifest["metadata"].get("ownerReferences"):
+                continue  # its Deployment counts the pods
+            owner = SavedOwner(kind, namespace_of(manifest), manifest["metadata"]["name"])
+            reported = manifest.get("status", {}).get(_POD_COUNT.get(kind[0], "replicas"), 0)
+            if isinstance(reported, int) and saved.pods_by_owner[owner] < reported:
+                short.append(f"{owner} ({saved.pods_by_owner[owner]} of {reported})")
+    for pdb in pdbs:
+        covered = sum(map(pdb.covers, pods[pdb.namespace]))
+        if pdb.selector is not None and covered < pdb.healthy:
+            short.append(f"PodDisruptionBudget {pdb.key} ({covered} of {pdb.healthy})")
+    if short:
+        yield f"The files contain fewer pods than these objects report: {names(short)}. {_save_pods()}"
+
+
+def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
+    known = {manifest["metadata"]["name"] for manifest in saved.manifests(NODE)}
+    used = {pod.node for pod in pods if pod.node and not pod.finished}
+    if missing := sorted(used - known):
+        yield (
+            f"Pods run on nodes that are not in the files: {names(missing)}. "
+            f"The forecast places no pods on them. {_save(NODE)}"
+        )
+    # With controllers, `_missing_pods` knows whether a node is really empty.
+    if not any(map(saved.has, LISTED)) and (empty := sorted(known - used)):
+        yield f"The files contain no pods on {names(empty)}, so these nodes count as empty. {_save_pods()}"
+
+
+def _missing_controllers(saved: SavedObjects) -> Iterator[str]:
+    if lacks_all_controllers(saved):
+        return
+    missing = [owner for owner in saved.pods_by_owner if saved.get(*owner) is None]
+    if not saved.has(DEPLOYMENT):
+        missing = [owner for owner in missing if owner.kind != DEPLOYMENT]  # already reported as not read
+    if missing:
+        kinds = sorted({owner.kind for owner in missing})
+        yield (
+            f"The controllers of some pods are not in the files: {names(sorted(map(str, missing)))}. "
+            f"The verdicts for these pods may be wrong. {_save(*kinds)}"
+        )
+
+
+def _missing_webhooks(saved: SavedObjects, pods: dict[str, list[Pod]], services: Sequence[Service]) -> Iterator[str]:
+    missing = [kind for kind in WEBHOOKS if not saved.has(kind)]
+    if not missing:
+        return
+    # A drain affects only webhooks that pods serve, through a Service.
+    served = (service.selector.items() <= pod.labels.items() for service in services for pod in pods[service.namespace])
+    if saved.has(SERVICE) and not any(served):
+        return
+    what = "admission webhook configurations" if len(missing) == len(WEBHOOKS) else f"{missing[0][0]}s"
+    yield f"The files contain no {what}. If the cluster has any, they may reject new pods. {_save(*missing)}"
+
+
+def _missing_autoscaler(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
+    if "kube-system" in saved.namespaces_with(CONFIG_MAP):
+        return
+    # Managed Kubernetes services run the autoscaler outside the cluster.
+    providers = (node.get("spec", {}).get("providerID", "") for node in saved.manifests(NODE))
+    in_cloud = any(provider and not provider.startswith(_LOCAL_PROVIDERS) for provider in providers)
+    if in_cloud or any("cluster-autoscaler" in pod.name for pod in pods):
+        yield (
+            f"The files do not show whether the ConfigMap {AUTOSCALER_STATUS} exists, so the forecast assumes that "
+            "there is no Cluster Autoscaler. Save the ConfigMaps and add them with --from: "
+            f"{suggest.kubectl('get configmaps -n kube-system -o json')} > configmaps.json"
+        )
+
+
+def _missing_managed_fields(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
+    """Report operators' pods without managedFields. For built-in controllers, the template has the same information."""
+    if any("managedFields" in manifest["metadata"] for manifest in saved.manifests(POD)):
+        return
+    unknown = []
+    for pod in pods:
+        if pod.controller is None or pod.mirror or pod.finished:
+            continue
+        if kind_of({"kind": pod.controller.kind, "apiVersion": pod.controller.api_version}) not in LISTED:
+            unknown.append(pod.key)
+    if unknown:
+        yield (
+            "The pods have no managedFields, so the forecast cannot tell whether an operator pins these pods to their "
+            f"nodes: {names(unknown)}. {_save_pods()}"
+        )
+
+
+def _missing_fields(saved: SavedObjects) -> Iterator[str]:
+    for kind, effect in _WITHOUT_STATUS.items():
+        # `kubectl create --dry-run` writes a status of zeros for a PDB.
+        manifests = saved.manifests(kind)
+        if kind == PDB:
+            incomplete = [each for each in manifests if not any(each.get("status", {}).values())]
+        else:
+            incomplete = [each for each in manifests if not each.get("status")]
+        if incomplete:
+            listed = names([f"{kind[0]} {display_name(manifest)}" for manifest in incomplete])
+            yield f"These objects have no status: {listed}. {effect}"
+    for kind, field in ((NODE, "allocatable"), (NODE, "conditions"), (POD, "phase")):
+        partial = [each for each in saved.manifests(kind) if each.get("status") and not each["status"].get(field)]
+        if partial:
+            listed = names([f"{kind[0]} {display_name(manifest)}" for manifest in partial])
+            yield f"These objects have no status.{field}, so the forecast may be wrong: {listed}."
+    for kind in (POD, PDB, VOLUME):
+        if bare := [f"{kind[0]} {display_name(each)}" for each in saved.manifests(kind) if not each.get("spec")]:
+            yield f"These objects have no spec, so the forecast may be wrong: {names(bare)}."
+    if saved.without_namespace:
+        yield f"These objects have no namespace, so the forecast uses `default`: {names(saved.without_namespace)}."

@@ -1,0 +1,63 @@
+"""Convert the values of a saved object to the form in which the API server returns them. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+from orchestrator.commands.forecast.saved_objects import PDB, kind_of
+from orchestrator.kube.workloads import LISTED
+from orchestrator.maintenance.manifests.read_manifests import MAX_DEPTH, TOO_DEEP
+
+_STRING_MAPS = frozenset({"labels", "annotations", "matchLabels", "nodeSelector", "selector"})
+#: Fields whose value, or whose direct items, are always strings.
+TEXT_FIELDS = _STRING_MAPS | {"name", "namespace", "nodeName", "claimName", "uid", "resourceVersion", "value", "values"}
+_TIME_FIELDS = frozenset({"creationTimestamp", "deletionTimestamp", "lastTransitionTime", "timeAdded", "time"})
+#: Source: yaml.org/type/timestamp: a space may precede the time and the zone, and the default zone is UTC.
+_TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d(?:\.\d+)?) ?(Z|[-+]\d\d:?\d\d)?")
+
+
+def normalize(manifest: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy with the API server's types and defaults. Raise ValueError if it is nested too deeply."""
+    found: dict[str, Any] = _normalize(manifest, "", 0)
+    spec = found.get("spec")
+    if not isinstance(spec, dict):
+        return found
+    kind = kind_of(found)
+    # Source: `pkg/apis/apps/v1/defaults.go`: the default is one replica.
+    if kind in LISTED and kind[0] not in ("DaemonSet", "Job"):
+        spec.setdefault("replicas", 1)
+    # Source: Kubernetes, "Deprecated API Migration Guide", v1.25: in v1beta1, an empty selector selects no pods.
+    if kind == PDB and found["apiVersion"] == "policy/v1beta1":
+        selector = spec.get("selector")
+        if isinstance(selector, dict) and not any(selector.values()):
+            del spec["selector"]
+    return found
+
+
+def _normalize(value: Any, field: str, depth: int) -> Any:
+    if isinstance(value, str):
+        return _timestamp(value) if field in _TIME_FIELDS else value
+    if depth > MAX_DEPTH:
+        raise ValueError(TOO_DEEP)
+    if isinstance(value, list):
+        return [_normalize(item, field, depth + 1) for item in value]
+    if not isinstance(value, dict):
+        return _text(value) if field in TEXT_FIELDS else value
+    if field in _STRING_MAPS and not value.keys() & {"matchLabels", "matchExpressions"}:
+        return {key: _text(item) for key, item in value.items()}
+    # Source: Go, `encoding/json`: null leaves a field unset.
+    return {key: _normalize(item, key, depth + 1) for key, item in value.items() if item is not None}
+
+
+def _text(value: Any) -> Any:
+    """Return a scalar as a string. Fractions are left for the decoder to refuse: 1.1 may have been `1.10`."""
+    if value is None:
+        return ""
+    return json.dumps(value) if isinstance(value, int) else value
+
+
+def _timestamp(text: str) -> str:
+    match = _TIMESTAMP.fullmatch(text)
+    return f"{match[1]}T{match[2]}{match[3] or 'Z'}" if match else text

@@ -1,0 +1,101 @@
+"""`help`: read and search the manual."""
+
+from __future__ import annotations
+
+import pydoc
+import sys
+from collections.abc import Iterable
+from typing import Annotated, Any
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli.command_line import find_command
+from orchestrator.cli.declare import command
+from orchestrator.cli.help_layout import rows_of
+from orchestrator.cli.output import write
+from orchestrator.commands.help import manual
+from orchestrator.errors import BadUsage
+from orchestrator.output.markdown import render_markdown
+from orchestrator.output.text import WIDTH, room
+
+_WIDTH_IN_A_PIPE = 80
+
+
+def complete_topics(incomplete: str) -> list[str]:
+    """List topics, for shell completion."""
+    return [topic for topic in manual.pages() if topic.startswith(incomplete)]
+
+
+@command(
+    "orchestrator help",
+    "orchestrator help disaster-recovery",
+    "orchestrator help pdb",
+    "orchestrator help etcd backup",
+    settings=False,
+    exits={2: "Nothing matches"},
+)
+def show_help(
+    context: typer.Context,
+    topic: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="TOPIC", help="A topic, a command, or search words.", autocompletion=complete_topics),
+    ] = None,
+) -> None:
+    """Show a page of the manual, search the manual, or list its pages.
+
+    For a command without a page of its own, this shows its --help.
+    """
+    words, root = topic or [], context.find_root()
+    query = " ".join(words)
+    if not words:
+        write(_contents())
+    elif page := manual.find_page(query):
+        _show(page)
+    elif find_command(root.command, words)[1] == tuple(words):
+        root.command.main([*words, "--help"], prog_name=root.info_name, standalone_mode=False)
+    else:
+        write(_search_results(query, root.command))
+
+
+def _width() -> int:
+    return min(room() or _WIDTH_IN_A_PIPE, WIDTH)
+
+
+def _show(page: manual.ManualPage) -> None:
+    text = render_markdown(page.with_help_commands(), _width())
+    if sys.stdout.isatty():
+        pydoc.pager(text)
+    else:
+        write(text)
+
+
+def _contents() -> str:
+    lines = []
+    for part in manual.PARTS.values():
+        lines += [f"{part}:", *_listed(page for page in manual.pages().values() if page.part == part), ""]
+    return "\n".join([*lines, f"To read or search: {suggest.orchestrator('help TOPIC')}", ""])
+
+
+def _search_results(query: str, root: Any) -> str:
+    """Return the pages and the subcommands that match. Raise BadUsage if there are none."""
+    pages = manual.search(query)
+    commands = [f"{group} {query}" for group in root.commands if query in _subcommands(root, group)]
+    if not pages and not commands:
+        raise BadUsage(
+            f'nothing in the manual matches "{query}"', remedy=f"to list the topics: {suggest.orchestrator('help')}"
+        )
+    lines = [f'Pages about "{query}":', *_listed(pages), ""] if pages else []
+    lines += ["Commands:", *(f"  {name}" for name in commands), ""] if commands else []
+    best = pages[0].topic if pages else commands[0]
+    return "\n".join([*lines, f"To read one: {suggest.orchestrator(f'help {best}')}", ""])
+
+
+def _subcommands(root: Any, group: str) -> Iterable[str]:
+    subcommands: Iterable[str] = getattr(root.commands[group], "commands", ())
+    return subcommands
+
+
+def _listed(pages: Iterable[manual.ManualPage]) -> list[str]:
+    longest = max(map(len, manual.pages()))
+    return [f"  {line}" for line in rows_of([(page.topic.ljust(longest), page.title) for page in pages], _width() - 2)]

@@ -1,0 +1,148 @@
+"""`hosts check` and `hosts trust`."""
+
+from __future__ import annotations
+
+import sys
+from typing import Annotated
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.accepting import accepted_names
+from orchestrator.cli.context import application, attended, secret
+from orchestrator.cli.declare import command
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import UNREACHED, Common
+from orchestrator.cli.output import say, show
+from orchestrator.commands.hosts import output as report
+from orchestrator.errors import Refused
+from orchestrator.maintenance.findings import finding_list, findings_text
+from orchestrator.operations import App
+from orchestrator.output.text import count
+from orchestrator.transport.secrets import Secrets
+
+#: The name for `--accept` that replaces known keys.
+HOST_KEY_CHANGED = "HostKeyChanged"
+#: Read-only commands use a short timeout.
+PATIENCE_S = 5.0
+
+Hosts = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="HOST", help="Node names, addresses, or hosts in ~/.ssh/config."),
+]
+Accept = Annotated[
+    list[str] | None,
+    typer.Option("--accept", metavar="NAME", help=f"{HOST_KEY_CHANGED}: replace known keys that have changed."),
+]
+Replace = Annotated[bool, typer.Option("--replace", hidden=True, help=f"The old name of --accept {HOST_KEY_CHANGED}.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation. Verify the fingerprints first.")]
+Parallel = Annotated[
+    int, typer.Option("--parallel", metavar="N", min=1, max=256, help="Check this many hosts at the same time.")
+]
+
+
+@command(
+    "orchestrator hosts check",
+    "orchestrator hosts check node-1 root@10.0.0.12",
+    "orchestrator hosts check -l node-role.kubernetes.io/control-plane",
+    ssh=True,
+    exits={0: "All hosts are usable", UNREACHED: "A host is unreachable, or does not allow root access"},
+)
+def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) -> None:
+    """Check SSH and root access to nodes.
+
+    Shows the login user, how it becomes root, and the latency. It also reports what would keep a node from coming back
+    after a reboot. By default, all nodes are checked. Nothing is changed.
+
+    Addresses come from the cluster, and SSH settings from ~/.ssh/config.
+    """
+    from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
+
+    selection.check(required=False)
+    app = application(common, patience_s=PATIENCE_S)
+    without_cluster: list[str] = []
+    locations = ssh_hosts.places(app, _selected(app, selection), say=without_cluster.append)
+    for why in without_cluster:
+        say(why)
+    with ssh_hosts.pool(app, _secrets(), PATIENCE_S) as pool:
+        checks = ssh_hosts.check(pool, locations, at_once=parallel)
+        usable = [location for location, found in zip(locations, checks, strict=True) if not found.error]
+        findings = () if without_cluster else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
+    table = report.checked(checks, wide=common.wide)
+    if findings:
+        table += f"\n\n{findings_text(findings, (), can_accept=False)}"
+    show(common.output, report.host_list(checks, finding_list(findings, ())), table)
+    if any(check.error for check in checks):
+        raise typer.Exit(UNREACHED)
+
+
+@command(
+    "orchestrator hosts trust --all",
+    "orchestrator hosts trust node-1 bastion",
+    f"orchestrator hosts trust node-1 --accept {HOST_KEY_CHANGED}",
+    ssh=True,
+    exits={UNREACHED: "A host is unreachable, or its key is changed or revoked", Refused.exit_code: "Not confirmed"},
+)
+def trust(
+    nodes: Hosts = None,  # noqa: ARG001  declares the argument of `selection`
+    accept: Accept = None,
+    replace: Replace = False,
+    yes: Yes = False,
+    *,
+    selection: NodeSelection,
+    common: Common,
+) -> None:
+    """Show the SSH host keys of nodes, and add them to known_hosts.
+
+    Compare each fingerprint with the one on the host's own console: `ssh-keygen -lf
+    /etc/ssh/ssh_host_ed25519_key.pub`. The keys go into the same known_hosts file that ssh uses.
+
+    A revoked key is always refused. If a host is unreachable, the keys of the others are still added.
+    """
+    from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
+
+    selection.check()
+    replacing = bool(accepted_names(accept, [HOST_KEY_CHANGED])) or replace
+    app = application(common, patience_s=PATIENCE_S)
+    locations = ssh_hosts.places(app, _selected(app, selection), say=say, for_keys=True)
+    with ssh_hosts.pool(app, _secrets(), PATIENCE_S) as pool:
+        shown, unreachable = ssh_hosts.keys(pool, locations, replacing=replacing)
+        statuses = [status for _, _, of_host in shown for status in of_host]
+        new = [status for status in statuses if status.state != "known"]
+        new_keys = f"{count(len(new), 'key')} of {count(len({status.host for status in new}), 'host')}"
+        say(report.keys(statuses))
+        if new and not yes:
+            _confirm(new_keys)
+        for location, keys, _ in shown if new else ():
+            ssh_hosts.trust(pool, location, keys, replacing=replacing)
+    text = "All of these keys are already trusted."
+    if new:
+        files = ", ".join(dict.fromkeys(status.file for status in new))
+        text = f"Added {new_keys} to {files}\nTo test the connections: {suggest.orchestrator('hosts check')}"
+    show(common.output, report.key_list(statuses), text)
+    if unreachable:
+        raise unreachable
+
+
+def _selected(app: App, selection: NodeSelection) -> tuple[str, ...]:
+    """Return the selected hosts, or () for all nodes. Names alone need no API, and do not have to be nodes."""
+    if selection.selector or selection.skip_nodes:
+        return selection.resolve(app)
+    return tuple(selection.nodes or ())
+
+
+def _confirm(new_keys: str) -> None:
+    if not attended():
+        raise Refused(
+            f"trusting {new_keys} needs confirmation, but there is no terminal; nothing was changed",
+            remedy="verify the fingerprints above, then pass --yes",
+            with_flags=("--yes",),
+        )
+    sys.stderr.write(f"Do the fingerprints match? Trust {new_keys}? [y/N] ")
+    sys.stderr.flush()
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise Refused("not confirmed; nothing was changed", remedy="verify the fingerprints, then try again")
+
+
+def _secrets() -> Secrets:
+    return Secrets(secret if attended() else None)

@@ -1,0 +1,13 @@
+"""`hosts check` and `hosts trust`."""
+
+from orchestrator.features import Command, Feature
+from orchestrator.kube.permissions import FINDING
+
+FEATURE = Feature(
+    commands=(
+        Command("hosts", "Set up and check SSH access to nodes", group=True),
+        Command("hosts check", "Check SSH and root access to nodes", "commands.hosts.cli:check"),
+        Command("hosts trust", "Show SSH host keys, and add them to known_hosts", "commands.hosts.cli:trust"),
+    ),
+    permissions={"hosts": FINDING},
+)

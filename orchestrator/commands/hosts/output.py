@@ -1,0 +1,64 @@
+"""The results of `hosts check` and `hosts trust`, for people and as documents."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator.commands.hosts import schema
+from orchestrator.engine.host import HostCheck, HostKeyStatus
+from orchestrator.output.bodies import build
+from orchestrator.output.run_result import UpgradeFinding
+from orchestrator.output.text import columns, count, wrapped
+
+
+def checked(hosts: Sequence[HostCheck], *, wide: bool = False) -> str:
+    """Return a table of the hosts, followed by their errors."""
+    if not hosts:
+        return "there are no hosts"
+    header = ("HOST", "VIA", "USER", "ROOT", "LATENCY", "SYSTEMD", "STATUS")
+    lines = columns(header, map(_row, hosts), optional=("SYSTEMD", "LATENCY", "ROOT", "USER", "VIA"), wide=wide)
+    failed = [host for host in hosts if host.error]
+    for host in failed:
+        lines += ["", *wrapped(f"  {host.error}", 4)]
+        lines += [line for part in host.remedy.splitlines() for line in wrapped(f"    hint: {part}", 6)]
+    return "\n".join([*lines, "", f"{count(len(hosts), 'host')}: {len(hosts) - len(failed)} ok, {len(failed)} failed"])
+
+
+def _row(host: HostCheck) -> tuple[str, ...]:
+    if host.latency_s is None:
+        return (host.name, host.via, host.user or "-", "-", "-", "-", "UNREACHABLE")
+    latency, systemd = f"{host.latency_s * 1000:.0f} ms", "yes" if host.systemd else "no"
+    return (host.name, host.via, host.user, host.root or "-", latency, systemd, "NO ROOT" if host.error else "ok")
+
+
+def host_list(hosts: Sequence[HostCheck], findings: list[UpgradeFinding]) -> schema.HostList:
+    """Return the document of `hosts check`."""
+    shown = [
+        build(
+            schema.HostShape,
+            h,
+            reached=h.latency_s is not None,
+            user=h.user or None,
+            root=h.root or None,
+            systemd=None if h.latency_s is None else h.systemd,
+            latency_s=None if h.latency_s is None else round(h.latency_s, 4),
+        )
+        for h in hosts
+    ]
+    return build(schema.HostList, hosts=shown, findings=findings)
+
+
+def keys(statuses: Sequence[HostKeyStatus]) -> str:
+    """List the keys with their fingerprints, by host."""
+    lines = []
+    for host in dict.fromkeys(k.host for k in statuses):
+        of_host = [k for k in statuses if k.host == host]
+        alias = "" if of_host[0].name == host else f" ({of_host[0].name} in known_hosts)"
+        lines.append(f"{host}{alias}:")
+        lines += [f"  {k.state:<8}{k.kind:<20} {k.fingerprint}" for k in of_host]
+    return "\n".join(lines)
+
+
+def key_list(statuses: Sequence[HostKeyStatus]) -> schema.HostKeyList:
+    """Return the document of `hosts trust`."""
+    return build(schema.HostKeyList, keys=[build(schema.HostKeyShape, k, type=k.kind) for k in statuses])

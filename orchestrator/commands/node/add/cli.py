@@ -1,0 +1,72 @@
+"""`orchestrator node add`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import perform
+from orchestrator.cli.context import application, split
+from orchestrator.cli.declare import command
+from orchestrator.cli.machine_flags import Files
+from orchestrator.cli.options import Common
+from orchestrator.cli.output import say, warn
+from orchestrator.maintenance.machines.add import command as additions
+from orchestrator.output.text import count
+from orchestrator.text import elapsed
+
+
+@command(
+    "orchestrator node add node-4 node-5 --role worker --label disk=ssd",
+    "orchestrator node add node-4 --role worker --files /srv/kubernetes",
+    "orchestrator node add admin@10.0.0.14 --role control-plane --dry-run",
+    ssh=True,
+    changes=True,
+)
+def add(
+    hosts: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="HOST", help="Fresh hosts, written as for ssh: a name, or [user@]address."),
+    ] = None,
+    role: Annotated[str, typer.Option("--role", metavar="ROLE", help="worker or control-plane. Required.")] = "",
+    label: Annotated[
+        list[str] | None,
+        typer.Option("--label", metavar="KEY=VALUE", help="A label for the new nodes. Can be repeated."),
+    ] = None,
+    taint: Annotated[
+        list[str] | None,
+        typer.Option("--taint", metavar="KEY=VALUE:EFFECT", help="A taint for the new nodes. Can be repeated."),
+    ] = None,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option("--accept", metavar="NAME", help="Ignore this kubeadm preflight check. Can be repeated."),
+    ] = None,
+    files: Files = None,
+    *,
+    common: Common,
+) -> None:
+    """Join fresh hosts to the cluster, and wait until they are Ready.
+
+    Each host gets containerd and Kubernetes, with the cluster's version and settings. Kubernetes is installed from the
+    cluster's apt or dnf repository, or from the binaries in --files. The hostname becomes the node's name.
+
+    Workers join in parallel, control plane nodes one at a time. If the run stops, `orchestrator undo RUN` cleans the
+    hosts that have not finished joining.
+    """
+    app = application(common)
+    options = additions.AddOptions(
+        tuple(hosts or ()), role, tuple(label or ()), tuple(taint or ()), split(accept), tuple(files or ())
+    )
+    prepared = additions.prepare(app, options, say)
+    for warning in prepared.warnings:
+        warn(f"warning: {warning}")
+    outcome = perform.run_plan(app, prepared.plan, summary=f"Cluster {app.cluster_label}: {prepared.text}")
+    nodes = prepared.plan.nodes()
+    lines = [
+        *(f"node/{node} added" for node in nodes),
+        f"Added {count(len(nodes), 'node')} in {elapsed(outcome.took_s)}. All health checks passed.",
+        f"To undo: {suggest.orchestrator('node remove', *nodes)}",
+    ]
+    perform.finish(app, outcome, common.output, "added", table="\n".join(lines) if outcome.run else "")

@@ -1,0 +1,83 @@
+"""`orchestrator node lost` and `orchestrator node found`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Common, complete_nodes
+from orchestrator.cli.output import warn
+from orchestrator.commands.node.lost import command as losses
+from orchestrator.commands.node.lost import plan as planner
+from orchestrator.kube.durations import duration
+from orchestrator.text import elapsed
+
+Node = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.", autocompletion=complete_nodes)]
+
+
+@command(
+    "orchestrator node lost node-3 --fenced --dry-run",
+    "orchestrator node lost node-3 --fenced",
+    ssh=True,
+    changes=True,
+    exits={30: "Pods or volumes did not move in time; the run can be resumed"},
+)
+def lost(
+    node: Node,
+    fenced: Annotated[
+        bool, typer.Option("--fenced", help="Confirm that the machine is powered off, and will stay off.")
+    ] = False,
+    timeout: Annotated[
+        str,
+        typer.Option("--timeout", metavar="DURATION", help="How long to wait for pods and volumes. 0 means no limit."),
+    ] = "10m",
+    *,
+    common: Common,
+) -> None:
+    """Move the pods and volumes off a dead machine.
+
+    Kubernetes keeps waiting for such a machine, so StatefulSet pods and their volumes never move. This command checks
+    that SSH and the kubelet do not respond, sets the out-of-service taint, and waits until the workloads are ready on
+    other nodes.
+
+    A machine with a broken network does not respond either, but still writes to its volumes. So turn its power off
+    first, and confirm that with --fenced. If it comes back later, run `orchestrator node found NODE`.
+    """
+    timeout_s = duration(timeout, "--timeout") or None
+    app = application(common)
+    (name,) = NodeSelection(nodes=[node]).resolve(app)
+    prepared = losses.prepare(app, name, fenced=fenced, timeout_s=timeout_s)
+    for pod in prepared.gone:
+        warn(f"warning: {pod.pod.key}: {pod.why}: {pod.lost.text}")
+    outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
+    member = losses.etcd_member(app, name)
+    more = {"lost": {"unmanaged": [pod.pod.key for pod in prepared.gone], "etcdMember": member or None}}
+    advice = [losses.etcd_advice(app, member)] if member else []
+    advice += [] if outcome.exit_code else losses.return_advice(app, name)
+    lines = [
+        f"Moved the pods and volumes off {name} in {elapsed(outcome.took_s)}.",
+        f"If the machine comes back: {suggest.orchestrator('node found', name)}",
+    ]
+    table = "\n".join(lines) if outcome.run else ""
+    perform.finish(app, outcome, common.output, "evacuated", more=more, table=table, text="\n".join(advice))
+
+
+@command("orchestrator node found node-3 --dry-run", "orchestrator node found node-3", ssh=True, changes=True)
+def found(node: Node, *, common: Common) -> None:
+    """Return a node to service after `node lost`, if its machine has come back.
+
+    The command waits until the node is Ready and has stopped the pods that were deleted while it was down. Then it
+    removes the out-of-service taint. A cordoned node stays cordoned.
+    """
+    app = application(common)
+    (name,) = NodeSelection(nodes=[node]).resolve(app)
+    outcome = perform.run_plan(app, planner.return_to_service(name))
+    perform.finish(
+        app, outcome, common.output, "returned", text="" if outcome.exit_code else losses.describe(app, name)
+    )

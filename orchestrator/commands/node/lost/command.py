@@ -1,0 +1,82 @@
+"""Prepare `node lost`, and describe the node afterwards."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.node.lost import plan as planner
+from orchestrator.commands.node.lost.facts import applications
+from orchestrator.engine.plan import Plan
+from orchestrator.kube import rancher
+from orchestrator.maintenance.eviction.fencing import leaving
+from orchestrator.maintenance.eviction.placement import cordon_of
+from orchestrator.maintenance.eviction.unmanaged import Unmanaged, unmanaged
+from orchestrator.output.text import count
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedLoss:
+    """The plan, and the pods that will not be recreated."""
+
+    plan: Plan
+    gone: tuple[Unmanaged, ...]
+
+
+def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None) -> PreparedLoss:
+    """Read what is on the node, and build the plan."""
+    pods = leaving(app.reader.pods_on(name).pods)
+    workloads = app.reader.workloads()  # after the pods, or a new controller would seem to be missing
+    plan = planner.mark_lost(name, fenced=fenced, applications=applications(pods, workloads), timeout_s=timeout_s)
+    return PreparedLoss(plan, unmanaged(pods, workloads, (), now=app.clock.wall()))
+
+
+def summary(node: str, cluster: str) -> str:
+    """Return the text above the confirmation."""
+    return (
+        f"Cluster {cluster}: mark {node} as lost\n"
+        "  1. Set the out-of-service taint\n"
+        "  2. Kubernetes deletes the node's pods and detaches its volumes\n"
+        "  3. Wait until the workloads are ready on other nodes\n"
+        "The machine must stay powered off, or it can corrupt those volumes.\n"
+    )
+
+
+def etcd_advice(app: Connection, node: str) -> str:
+    """Return what to do about the etcd member of a lost control plane node."""
+    problem = f"The etcd member {node} still counts toward quorum."
+    if rancher.distribution([app.reader.node(node)]):
+        # Source: k3s, `pkg/etcd/member_controller.go`, `onRemove`.
+        return f"{problem}\nTo remove it with the node: {suggest.kubectl('delete node', node)}"
+    return (
+        f"{problem}\n"
+        f"To remove it with the node: {suggest.orchestrator('node remove', node, '--accept', 'NodeUnreachable')}\n"
+        f"To replace it, once the machine is repaired: {suggest.orchestrator('etcd replace-member', node)}"
+    )
+
+
+def return_advice(app: Connection, name: str) -> list[str]:
+    """Return what to do if the machine came back while its pods were moving."""
+    if not app.reader.node(name).ready:
+        return []
+    return [f"{name} is Ready again, but gets no pods until you run `{suggest.orchestrator('node found', name)}`."]
+
+
+def etcd_member(app: Connection, name: str) -> str:
+    """Return the name of the node's etcd member; "" if the node has none."""
+    node = app.reader.node(name)
+    if rancher.distribution([node]):
+        return name if rancher.ETCD_ROLE in node.roles else ""
+    # Source: kubeadm names a member like its node, and labels etcd's static pods `component: etcd`.
+    static = (p for p in app.reader.pods_on(name).pods if p.mirror and p.namespace == "kube-system")
+    return name if any(p.labels.get("component") == "etcd" for p in static) else ""
+
+
+def describe(app: Connection, name: str) -> str:
+    """Describe whether a returned node accepts pods, and how many run there."""
+    node, pods = app.reader.node(name), app.reader.pods_on(name).pods
+    running = count(sum(not p.finished for p in pods), "pod")
+    if (cordon := cordon_of(node)) is None:
+        return f"It has {running}, and accepts new ones."
+    return f"It has {running}, and is still {cordon}.\nTo allow new pods: {suggest.orchestrator('uncordon', name)}"

@@ -1,0 +1,56 @@
+"""Decide whether a node is lost, and what still has to move off it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from orchestrator.kube.model import Answer, LeaseRenewal, Node, Pod, Workload
+from orchestrator.kube.workloads import Owners
+from orchestrator.text import elapsed
+
+#: A kubelet renews its lease every 10 s. Source: `--node-monitor-grace-period` of kube-controller-manager: 50 s since
+#: Kubernetes 1.32, 40 s before.
+LEASE_S = 40.0
+
+
+def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answer]) -> tuple[str, ...]:
+    """Return evidence that the machine may still be running; empty if there is none."""
+    signs = [answer.text for answer in answers if answer.alive]
+    if lease is not None and lease.age_s < LEASE_S:
+        signs.append(f"its kubelet renewed its lease {elapsed(lease.age_s)} ago")
+    if not node.lost:
+        state = "Ready" if node.ready else f"not Ready, but reported by its kubelet ({node.ready_reason})"
+        signs.append(f"the node is {state}")
+    return tuple(signs)
+
+
+def absences(node: Node, lease: LeaseRenewal | None) -> tuple[str, ...]:
+    """Return evidence that the node has not returned; empty if it has."""
+    if not node.ready:
+        return (f"it is not Ready ({node.why_not_ready})",)
+    if lease is None or lease.age_s > LEASE_S:
+        return (f"its kubelet has not renewed its lease {'yet' if lease is None else f'for {elapsed(lease.age_s)}'}",)
+    return ()
+
+
+def applications(pods: Iterable[Pod], workloads: Sequence[Workload]) -> tuple[str, ...]:
+    """Return the controllers that replace these pods elsewhere, as `Kind namespace/name`."""
+    owners = Owners(workloads)
+    replacing = {_name(w) for w in workloads if w.wanted is not None and w.kind not in ("DaemonSet", "Job")}
+    found = (owners.identity(pod) for pod in pods)
+    return tuple(sorted({f"{i.kind} {i.namespace}/{i.name}" for i in found} & replacing))
+
+
+def unready(names: Collection[str], workloads: Sequence[Workload], pods: Iterable[Pod]) -> Iterator[str]:
+    """Describe each of the applications `names` that has fewer ready pods than it wants, with the reason."""
+    short = {_name(w): f"{w.ready} of {w.wanted} ready" for w in workloads if w.wanted and w.ready < w.wanted}
+    owners, reasons = Owners(workloads), {_name(w): f" ({w.failure})" for w in workloads if w.failure}
+    for pod in pods:
+        owner = owners.identity(pod)
+        if not pod.ready and pod.deleting_since is None and pod.waiting_reason:
+            reasons[f"{owner.kind} {owner.namespace}/{owner.name}"] = f" ({pod.waiting_why})"
+    return (f"{name} has {short[name]}{reasons.get(name, '')}" for name in names if name in short)
+
+
+def _name(workload: Workload) -> str:
+    return f"{workload.kind} {workload.namespace}/{workload.name}"

@@ -1,0 +1,36 @@
+"""Plans that mark a node as lost, and return it to service."""
+
+from __future__ import annotations
+
+from orchestrator.commands.node.lost.steps import FollowParams, TakeBackParams, TakeOutParams
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous
+
+KIND = "node-lost"
+#: Seconds to ask the machine, and to change the node.
+TAINT_S = 120.0
+#: Seconds for a returned kubelet to stop the pods that were deleted while it was down.
+RETURN_S = 300.0
+
+
+def mark_lost(node: str, *, fenced: bool, applications: tuple[str, ...], timeout_s: float | None) -> Plan:
+    """Take the node out of service, and wait until its pods and volumes have moved."""
+    build = PlanBuilder()
+    build.add(node, TakeOutParams(fenced=fenced), TAINT_S)
+    build.add(node, FollowParams(applications=applications), timeout_s)
+    return build.plan(KIND, f"mark {node} as lost")
+
+
+def return_to_service(node: str) -> Plan:
+    """Let a returned node accept pods again."""
+    build = PlanBuilder()
+    build.add(node, TakeBackParams(), RETURN_S)
+    return build.plan("node-found", f"return {node} to service")
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Remove the taint that `run` set."""
+    build = PlanBuilder(of_run=run)
+    for step in plan.steps_of(TakeOutParams):
+        if step.id in previous and not previous[step.id]["out"]:
+            build.add(step.node, TakeBackParams(), RETURN_S)
+    return build.plan("release", f"release {run}")

@@ -1,0 +1,173 @@
+"""Steps that take a lost node out of service, wait for its pods and volumes to move, and return it to service."""
+
+from __future__ import annotations
+
+from orchestrator import suggest
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.node.lost.facts import absences, signs_of_life, unready
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE, leaving, out_of_service
+from orchestrator.maintenance.health.reachability import kubelet_problems, read_kubelet
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.output.text import count
+
+#: The most names in a message.
+MOST = 5
+
+
+class TakeOutParams(Params, frozen=True):
+    """`fenced`: the operator says that the machine has no power."""
+
+    ACTION = "lost.out"
+    CONFIRMED = True
+
+    fenced: bool = False
+
+
+class TakeOut:
+    """Set the taint that lets Kubernetes move pods and volumes without the machine's kubelet.
+
+    If the machine were still running, two machines would write to the same volumes.
+    """
+
+    params = TakeOutParams
+
+    def probe(self, reader: ClusterReader, step: Step[TakeOutParams]) -> Facts:
+        node = reader.node(step.node)
+        if out_of_service(node):
+            return {"out": True, "signs": [], "silent": []}
+        answers = run_all((reader.ask_whether_up, reader.ask_kubelet), lambda ask: ask(step.node)).values()
+        signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
+        return {"out": False, "signs": list(signs), "silent": [a.text for a in answers if not a.alive]}
+
+    def decide(self, facts: Facts, step: Step[TakeOutParams], previous: Previous) -> Decision:
+        """Blocked while anything responds, or until the operator confirms that the power is off."""
+        node = step.node
+        if facts["out"]:
+            return Done("the taint is set")
+        if facts["signs"]:
+            return Blocked(
+                f"{node} may still be running, and could write to volumes that another machine mounts: "
+                + "; ".join(facts["signs"]),
+                "turn its power off, wait a minute, and try again\n"
+                f"if the node works, drain it instead: {suggest.orchestrator('drain', node)}",
+            )
+        if not step.params.fenced:
+            return Blocked(
+                f"{node} does not respond ({'; '.join(facts['silent'])}), but it may be running without a network",
+                "turn its power off, then confirm that: "
+                f"{suggest.orchestrator('node lost', node, '--fenced').keeping_options()}",
+            )
+        return Needed("the machine does not respond, and is powered off", again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[TakeOutParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        writer.add_taint(writer.node(step.node), OUT_OF_SERVICE)
+
+
+class FollowParams(Params, frozen=True):
+    """The applications with pods on the node, as `Kind namespace/name`."""
+
+    ACTION = "lost.follow"
+
+    applications: tuple[str, ...] = ()
+
+
+class Follow:
+    """Wait until the node's pods are gone, its volumes are detached, and its workloads are ready elsewhere."""
+
+    params = FollowParams
+
+    def probe(self, reader: ClusterReader, step: Step[FollowParams]) -> Facts:
+        workloads = reader.workloads() if step.params.applications else ()
+        short = any(w.wanted and w.ready < w.wanted for w in workloads)
+        return {
+            "pods": [p.key for p in leaving(reader.pods_on(step.node).pods)],
+            "volumes": list(reader.node(step.node).attached_volumes),
+            "unready": list(unready(step.params.applications, workloads, reader.pods())) if short else [],
+        }
+
+    def decide(self, facts: Facts, step: Step[FollowParams], previous: Previous) -> Decision:
+        """Done when nothing is left to move."""
+        left = _left(facts)
+        return Needed(left) if left else Done("its pods are gone, its volumes are detached, its workloads are ready")
+
+    def apply(self, writer: ClusterWriter, step: Step[FollowParams], facts: Facts, run: StepContext) -> None:
+        """Change nothing: the control plane moves everything."""
+        poll_until_clear(run, lambda: _left(self.probe(writer, step)), step.timeout_s or float("inf"))
+
+
+def _left(facts: Facts) -> str:
+    """Describe what has not moved yet; "" if everything has."""
+    parts = [*_some(facts["pods"], "pod"), *_some(facts["volumes"], "attached volume"), *facts["unready"][:MOST]]
+    return "; ".join(parts)
+
+
+def _some(names: list[str], what: str) -> list[str]:
+    more = ", …" if len(names) > MOST else ""
+    return [f"{count(len(names), what)} left ({', '.join(names[:MOST])}{more})"] if names else []
+
+
+class TakeBackParams(Params, frozen=True):
+    """No parameters: the step's node returns to service."""
+
+    ACTION = "lost.back"
+
+
+class TakeBack:
+    """Remove the taint from a returned node, after its kubelet has stopped the pods that were deleted."""
+
+    params = TakeBackParams
+
+    def probe(self, reader: ClusterReader, step: Step[TakeBackParams]) -> Facts:
+        node = reader.node(step.node)
+        out, absent = out_of_service(node), _absences(reader, node)
+        return {
+            "out": out,
+            "absent": list(absent),
+            "starting": bool(absent) and (not node.lost or reader.ask_whether_up(step.node).alive),
+            "old": _old_pods(reader, step.node) if out and not absent else [],
+        }
+
+    def decide(self, facts: Facts, step: Step[TakeBackParams], previous: Previous) -> Decision:
+        """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
+        if not facts["out"] and (step.params.of_run or not facts["absent"]):
+            return Done("the taint is not set")
+        if facts["starting"]:
+            return Needed(f"once the node is Ready: {'; '.join(facts['absent'])}", again=True)
+        if facts["absent"]:
+            return Blocked(
+                f"{step.node} has not returned: {'; '.join(facts['absent'])}",
+                "start the machine, wait until the node is Ready, and try again\n"
+                f"or remove the node: {suggest.orchestrator('node remove', step.node, '--accept', 'NodeUnreachable')}",
+            )
+        if facts["old"]:
+            return Needed(f"once the old pods have stopped: {', '.join(facts['old'][:MOST])}", again=True)
+        return Needed("the node has returned, and runs no old pods", again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[TakeBackParams], facts: Facts, run: StepContext) -> None:
+        def left() -> str:
+            absent = _absences(writer, writer.node(step.node))
+            return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))
+
+        if not poll_until_clear(run, left, step.timeout_s or float("inf")):
+            run.guard()
+            writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
+
+
+def _absences(reader: ClusterReader, node: Node) -> tuple[str, ...]:
+    """Return evidence that the node has not returned, or that a firewall blocks the API server from its kubelet."""
+    found = absences(node, reader.kubelet_lease(node.name))
+    if found or not out_of_service(node):
+        return found
+    return tuple(kubelet_problems(node.name, read_kubelet(reader, node.name), None))
+
+
+def _old_pods(reader: ClusterReader, node: str) -> list[str]:
+    """Return the pods that run on the machine, but are deleted or belong to another node by now."""
+    running = reader.running_pods(node)  # before the API's list, or a new pod would seem to be old
+    expected = {pod.key for pod in reader.pods_on(node).pods if pod.mirror or pod.deleting_since is None}
+    return sorted(set(running) - expected)

@@ -1,0 +1,258 @@
+"""`play`."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from orchestrator import child_process, suggest
+from orchestrator.child_process import own_command
+from orchestrator.cli import perform, playbooks, run_metrics
+from orchestrator.cli.command_line import STEP_PLACE, options_of, root_command
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.metrics_file import MetricsFile
+from orchestrator.cli.options import Common, Quiet
+from orchestrator.cli.output import discard, say, write
+from orchestrator.cluster.connection import DryRun
+from orchestrator.commands.play import after_failure
+from orchestrator.commands.play.schema import schema
+from orchestrator.engine import runs
+from orchestrator.engine.plan import Done, Plan
+from orchestrator.errors import (
+    ApiError,
+    ApiUnreachable,
+    CommandFailed,
+    Interrupted,
+    Locked,
+    OrchestratorError,
+    Refused,
+)
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.playbooks.file import Playbook, Task
+from orchestrator.maintenance.playbooks.held_output import program_output
+from orchestrator.maintenance.playbooks.plan import play as plan_of
+from orchestrator.maintenance.playbooks.steps import CommandParams
+from orchestrator.operations import WORK_NEEDED, App, RunOutcome
+from orchestrator.output.text import columns, count
+
+_WHEN = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
+#: Exit codes of a dry run that found no problem.
+_FINE = (0, WORK_NEEDED)
+
+
+@command(
+    "orchestrator play",
+    "orchestrator play rolling-upgrade -e version=1.37 --dry-run",
+    "orchestrator play ./night.yaml --yes --wait 1h",
+    changes=True,
+    window=True,
+    exits={4: "Paused, for example by the maintenance window", 11: "A step failed"},
+)
+def play(
+    playbook: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="PLAYBOOK",
+            help="A file, or the name of a built-in playbook.",
+            autocompletion=playbooks.complete_playbooks,
+        ),
+    ] = None,
+    *,
+    variable: Annotated[
+        list[str] | None, typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a variable. Can be repeated.")
+    ] = None,
+    show_schema: Annotated[
+        bool, typer.Option("--schema", help="Print the JSON Schema of playbooks, for editors.")
+    ] = False,
+    wait: Annotated[
+        float | None,
+        typer.Option(
+            "--wait",
+            metavar="DURATION",
+            help="Wait this long if another run holds the cluster's lock.",
+            parser=lambda text: duration(text, "--wait"),
+        ),
+    ] = None,
+    metrics_file: MetricsFile = None,
+    quiet: Quiet = False,
+    common: Common,
+) -> None:
+    """Run the commands in a playbook as one run. Without a playbook, list the built-in ones.
+
+    Every step gets a dry run before the first one starts. If the run stops, `resume` continues inside the step.
+    """
+    if show_schema:
+        write(f"{json.dumps(schema(root_command()), indent=1)}\n")
+        return
+    if playbook is None:
+        rows = ((name, _summary(path)) for name, path in playbooks.shipped().items())
+        write("\n".join(columns(("PLAYBOOK", "DESCRIPTION"), rows)) + "\n")
+        return
+    path = playbooks.playbook_path(playbook)
+    metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
+    known, words = playbooks.read_playbook(path, playbooks.given_variables(variable or ()))
+    if not common.window:
+        common = replace(common, window=known.window)
+    app = application(common, quiet=quiet, live=False)
+    playbooks.check_cluster(app.session.choice, known, path)
+    commands = {number: _command(app, known, known.tasks[number - 1], line) for number, line in words.items()}
+    title = f"play {known.name or path.stem}"
+    plan = plan_of(known, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
+    if app.settings.dry_run is not DryRun.NONE:
+        _dry_run_steps(path, known, commands, quiet=False)
+        raise typer.Exit(WORK_NEEDED)
+    steps = count(len(known.tasks), "step")
+    summary = f"Cluster {_place(app)}: {title} ({steps}{_warning(commands.values())})"
+    deadline = app.clock.now() + (wait or 0.0)
+    while True:
+        if wait:
+            wait_for_others(app, deadline)
+        _dry_run_steps(path, known, commands, quiet=quiet)
+        try:
+            perform.carry_out(app, plan, common.output, "finished", summary=summary, metadata=metadata)
+        except OrchestratorError as err:
+            if isinstance(err, Locked) and app.clock.now() < deadline:  # another waiting run was faster
+                app.begun = None
+                continue
+            handle_failure(app, plan, err, quiet=quiet)
+            raise
+        return
+
+
+def wait_for_others(app: App, deadline: float) -> None:
+    """Wait while another run holds the lock, such as another schedule at the same hour. Raise Locked at `deadline`.
+
+    That run may restart the only API server, or reboot its host. Without another run, an unreachable API is an error.
+    """
+    pause_s, held = 0.5, False
+    while True:
+        try:
+            return app.check_not_locked()
+        except (Locked, ApiUnreachable) as err:
+            held = held or isinstance(err, Locked)
+            if not held or app.clock.now() >= deadline:
+                raise
+            if not app.settings.quiet:
+                say(f"waiting: {err}")
+        app.clock.sleep(min(pause_s, max(0.0, deadline - app.clock.now())))
+        pause_s = min(30.0, 2 * pause_s)
+
+
+def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
+    """Run the failure steps if a playbook failed, and note which nodes it leaves out of service."""
+    if err.run and not isinstance(err, Interrupted):
+        for failed in after_failure.run(plan, err.run, str(err), quiet=quiet):
+            err.add_note(failed)
+    for cordoned in cordoned_by_commands(app, err.run) if err.run else ():
+        err.add_note(f"still cordoned: {cordoned}")
+
+
+def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume the run of a playbook with `resume_run`. If it fails again, do what `play` does."""
+    try:
+        return resume_run(run)
+    except OrchestratorError as err:
+        if app.origin:
+            handle_failure(app, app.origin.plan, err, quiet=app.settings.quiet)
+        raise
+
+
+def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
+    """Return the result of undoing a playbook: the JSON outcome, and the text."""
+    done = "as it was found"
+    if not outcome.previews:
+        return done, ""
+    would = "would be" if perform.suffix(app) else "was"
+    idle = all(isinstance(p.decision, Done) for p in outcome.previews)
+    undone = "Nothing" if idle else outcome.previews[0].step.node
+    what = f"{undone} {would} undone{'' if idle else '; installed packages stay'}"
+    cordoned = cordoned_by_commands(app, outcome.plan.of_run)
+    lines = [f"{what}. Still cordoned:", *cordoned] if cordoned else [f"{what}. Finished steps are not reverted."]
+    return done, "\n  ".join(lines)
+
+
+def cordoned_by_commands(app: App, playbook: str) -> list[str]:
+    """List the nodes that a playbook's commands left cordoned, each with the command that uncordons it."""
+    commands = {run.id: run for run in runs.listing() if run.playbook == playbook}
+    cordoned = []
+    with suppress(ApiError):
+        for node in app.reader.nodes():
+            command = commands.get(node.cordon.run) if node.cordon and node.unschedulable else None
+            if command:
+                undo = suggest.orchestrator("undo", playbook if command.open else command.id)
+                cordoned.append(f"{node.name}: {undo}")
+    return cordoned
+
+
+def _summary(path: Path) -> str:
+    return path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ")
+
+
+def _place(app: App) -> str:
+    choice = app.session.choice
+    return choice.context or choice.cluster or app.session.server
+
+
+def _warning(commands: Iterable[CommandParams]) -> str:
+    """Say what the commands do to hosts. The dry runs have scrolled away by the time of the question."""
+    names = {" ".join(command.words[:2]) for command in commands}
+    firsts = {name.partition(" ")[0] for name in names}
+    risks = {
+        "hosts may reboot": firsts & {"reboot", "os-upgrade"},
+        "the control plane restarts": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
+        "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"}
+        or names & {"upgrade apply", "upgrade finish", "node remove"},
+    }
+    return "".join(f"; {risk}" for risk, found in risks.items() if found)
+
+
+def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -> CommandParams:
+    """Return a step's command, which goes to the same cluster as this one."""
+    known = options_of(words)
+    settings = app.settings
+    flags = {"--kubeconfig": settings.kubeconfig, "--context": settings.context, "--owner": settings.owner}
+    flags["--window"] = settings.window
+    connection = [f"{flag}={value}" for flag, value in flags.items() if value and flag in known]
+    switches = {"--ssh": settings.ssh, "--verbose": settings.verbose}
+    connection += [flag for flag, given in switches.items() if given and flag in known]
+    return CommandParams(
+        name=task.name,
+        when=task.when,
+        variables=dict(playbook.variables),
+        words=words,
+        connection=tuple(connection),
+        asks="--yes" in known,
+        can_be_quiet="--quiet" in known,
+        turns_back=words[:2] in (("etcd", "restore"), ("etcd", "rebuild")),
+    )
+
+
+def _dry_run_steps(path: Path, playbook: Playbook, commands: Mapping[int, CommandParams], *, quiet: bool) -> None:
+    """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
+    log, wrong = discard if quiet else say, []
+    for number, task in enumerate(playbook.tasks, start=1):
+        log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN[task.when]}")
+        if task.shell and task.name != task.shell.strip():
+            log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
+        elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].words):
+            argv = own_command(*commands[number].line("--dry-run"))
+            try:
+                with program_output(quiet=quiet) as output:
+                    env = {**os.environ, STEP_PLACE: f"{path}:{task.line + 1}"}
+                    code = child_process.run(argv, env=env, **output).returncode
+                    if code not in _FINE:
+                        raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)
+            except CommandFailed as err:
+                wrong.append(str(err))
+                if err.rc == ApiError.exit_code:  # each later step would wait for the API again
+                    break
+    if wrong:
+        raise Refused("\n".join(wrong), remedy="see the output above; nothing was changed")

@@ -1,0 +1,66 @@
+"""The JSON Schema of playbooks, for editors. It is generated from the commands and their flags."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from orchestrator.maintenance.playbooks.commands import NOT_STEPS, OF_PLAY, argument_keys, current_commands, is_current
+from orchestrator.maintenance.playbooks.file import WHEN
+
+_TEXT: dict[str, Any] = {"type": ["string", "number", "boolean"]}
+_TEXTS: dict[str, Any] = {"anyOf": [_TEXT, {"type": "array", "items": _TEXT}]}
+#: Source: JSON Schema 2020-12, Validation, 9.3.
+_DEPRECATED: dict[str, Any] = {"deprecated": True}
+
+
+def schema(root: Any) -> dict[str, Any]:
+    """Return the schema. `root` is the tree of commands."""
+    common = {"name": {"type": "string"}, "when": {"enum": list(WHEN)}}
+    commands = dict(_commands(root, ()))
+    step = {"type": "object", "properties": {**common, "run": {"type": "string"}, **commands}}
+    return {
+        "$schema": "https://json-schema.org/draft/2020-12/schema",
+        "title": "A playbook",
+        "type": "object",
+        "required": ["steps"],
+        "additionalProperties": False,
+        "properties": {
+            "name": {"type": "string"},
+            "cluster": {"type": "string", "description": "The kubeconfig's context, cluster name or server URL."},
+            "window": {
+                "type": "string",
+                "description": "A maintenance window, such as sat,sun 22:00-04:00 Europe/Berlin.",
+            },
+            "vars": {"type": "object", "additionalProperties": {**_TEXT, "type": [*_TEXT["type"], "null"]}},
+            "steps": {
+                "type": "array",
+                "minItems": 1,
+                "items": {"anyOf": [{**step, "additionalProperties": False}, {"enum": sorted(commands)}]},
+            },
+        },
+    }
+
+
+def _commands(group: Any, path: tuple[str, ...]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the name and the schema of each command that can be a step. Old names are marked as deprecated."""
+    current = current_commands(group)
+    for name, command in group.commands.items():
+        if not path and name in NOT_STEPS:
+            continue
+        whole = " ".join((*path, name))
+        found = _commands(command, (*path, name)) if hasattr(command, "commands") else [(whole, _step(command, whole))]
+        yield from ((words, step if name in current else {**step, **_DEPRECATED}) for words, step in found)
+
+
+def _step(command: Any, path: str) -> dict[str, Any]:
+    properties: dict[str, Any] = {}
+    for parameter in command.params:
+        for name in (*parameter.opts, *parameter.secondary_opts):
+            if name.startswith("--") and name not in OF_PLAY and name != "--help":
+                kind = {"type": "boolean"} if parameter.is_flag else _TEXTS if parameter.multiple else _TEXT
+                about = {"description": parameter.help or ""} if is_current(name, parameter) else _DEPRECATED
+                properties[name[2:]] = {**kind, **about}
+    properties |= dict.fromkeys(argument_keys(command, path), _TEXTS)
+    flags = {"type": "object", "properties": dict(sorted(properties.items())), "additionalProperties": False}
+    return {"anyOf": [flags, _TEXTS, {"type": "null"}], "description": (command.help or "").partition("\n")[0]}

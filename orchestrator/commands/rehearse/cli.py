@@ -1,0 +1,218 @@
+"""`rehearse`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import command_line, github
+from orchestrator.cli.command_line import options_of, root_command
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.main import usage_mistake
+from orchestrator.cli.metrics_file import check_output_file
+from orchestrator.cli.options import Common
+from orchestrator.cli.output import say, show
+from orchestrator.cli.playbooks import complete_playbooks, given_variables, playbook_path, read_playbook
+from orchestrator.commands.rehearse import output, production
+from orchestrator.commands.rehearse.command import REPOSITORY, Rehearsal, Settings, check_upgrades
+from orchestrator.commands.rehearse.copy import read_production
+from orchestrator.commands.rehearse.production import Production
+from orchestrator.commands.rehearse.steps import BINARIES, rehearsed
+from orchestrator.engine.clock import SystemClock
+from orchestrator.engine.stopping import interrupted_by_sigterm
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.objects import ApiObjects
+from orchestrator.maintenance.playbooks.commands import OF_PLAY
+from orchestrator.maintenance.playbooks.file import Task, Text
+from orchestrator.maintenance.reports import markdown
+from orchestrator.maintenance.reports.schema import RunDetails
+from orchestrator.output.text import count
+from orchestrator.paths import replace_file
+from orchestrator.maintenance.reports.formats import render
+
+UPGRADE = "upgrade"
+#: A larger file is not a saved cluster: one with 1,000 nodes and 5,000 workloads takes 10 MB.
+MOST_BYTES = 64 << 20
+_COPY = "Cluster copy"
+_FORMATS = {".html": "html", ".md": "markdown", ".xml": "junit", ".txt": "text"}
+
+
+def complete_what(incomplete: str) -> list[str]:
+    """List what can be rehearsed, for the shell."""
+    return [name for name in (UPGRADE, *complete_playbooks(incomplete)) if name.startswith(incomplete)]
+
+
+@command(
+    "orchestrator rehearse upgrade --to 1.37 --report rehearsal.html",
+    "orchestrator rehearse upgrade --to 1.37 -- --max-unavailable=2",
+    "orchestrator rehearse maintenance -e version=1.37",
+    "orchestrator rehearse --save prod.json",
+    exits={
+        0: "The rehearsal passed",
+        11: "The copy could not be created",
+        20: "The rehearsal failed, or this cluster cannot be copied",
+        30: "The copy did not become ready in time",
+        130: "Interrupted",
+    },
+)
+def rehearse(
+    what: Annotated[
+        str | None,
+        typer.Argument(metavar="WHAT", help="`upgrade`, or a playbook.", autocompletion=complete_what),
+    ] = None,
+    flags: Annotated[
+        list[str] | None, typer.Argument(metavar="FLAGS", help="Flags for `upgrade apply`, after `--`.")
+    ] = None,
+    *,
+    to: Annotated[
+        str, typer.Option("--to", metavar="VERSION", help="The version to upgrade to.", show_default="next minor")
+    ] = "",
+    variable: Annotated[
+        list[str] | None,
+        typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a playbook variable. Can be repeated."),
+    ] = None,
+    report: Annotated[
+        Path | None, typer.Option("--report", metavar="FILE", help="Write a report: .html, .md, .xml (JUnit) or .txt.")
+    ] = None,
+    save: Annotated[
+        Path | None,
+        typer.Option("--save", metavar="FILE", help="Save a description of the cluster for --saved, and exit."),
+    ] = None,
+    saved: Annotated[
+        Path | None,
+        typer.Option("--saved", metavar="FILE", help="Copy the cluster described in this file. Needs no kubeconfig."),
+    ] = None,
+    max_nodes: Annotated[
+        int,
+        typer.Option("--max-nodes", metavar="N", min=1, rich_help_panel=_COPY, help="The maximum number of nodes."),
+    ] = 5,
+    node_image: Annotated[
+        str,
+        typer.Option(
+            "--node-image", metavar="IMAGE", show_default="kindest/node", rich_help_panel=_COPY,
+            help="The kind node image to use.",
+        ),
+    ] = "",
+    package_repo: Annotated[
+        str,
+        typer.Option(
+            "--package-repo", "--packages", metavar="URL", show_default="pkgs.k8s.io", rich_help_panel=_COPY,
+            help="The apt repository for Kubernetes. {minor} is replaced with a version such as 1.37.",
+        ),
+    ] = REPOSITORY,
+    keep_cluster: Annotated[
+        bool,
+        typer.Option("--keep-cluster", "--keep", rich_help_panel=_COPY, help="Keep the copy afterwards, to inspect."),
+    ] = False,
+    common: Common,
+) -> None:  # fmt: skip
+    """Run an upgrade or a playbook on a disposable copy of the cluster, and report the result.
+
+    Your cluster is only read. The copy is a kind cluster on this machine, with the same versions, labels, taints,
+    control plane flags, PDBs and workloads. Its pods run a placeholder container instead of your images.
+    """
+    for flag, file in (("--save", save), ("--report", report)):
+        if file:
+            check_output_file(file, flag)
+    if save:
+        known = _read_cluster(common, saved)
+        replace_file(save, msgspec.json.format(msgspec.json.encode(known)))
+        say(f"Saved {count(len(known.nodes), 'node')} and {count(len(known.applications), 'workload')} to {save}")
+        return
+    if what is None:
+        example = suggest.orchestrator("rehearse upgrade")
+        raise BadUsage("nothing to rehearse: WHAT is missing", remedy=f"pass a playbook, or run: {example}")
+    if report and report.suffix not in _FORMATS:
+        raise BadUsage(f'invalid --report "{report}": unknown format', remedy=f"use one of {', '.join(_FORMATS)}")
+    tasks = _upgrade(to, flags or ()) if what == UPGRADE else _playbook(what, to, flags, variable or ())
+    known = _read_cluster(common, saved)
+    check_upgrades(known, tasks)
+    # Binaries are for hosts without packages, which is what kind's nodes are.
+    uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARIES for task in tasks)
+    repository = "" if uses_binaries else package_repo
+    rehearsal = Rehearsal(known, Settings(max_nodes, node_image, repository, keep_cluster), SystemClock(), say)
+    steps, left_out = rehearsed(
+        tasks, lambda name: options_of(name.split()), rehearsal.plan.names, str(rehearsal.backups)
+    )
+    with interrupted_by_sigterm(), rehearsal.copy() as copy:
+        run = rehearsal.run(copy, steps, f"rehearsal of {what}")
+    result = output.result(known, rehearsal.plan, what, run, [*left_out, *rehearsal.left_out])
+    _report(run, report, [f"rehearsal of {what}: {problem}" for problem in result.wrong])
+    show(common.output, result, output.text(result))
+    if not result.ok:
+        raise typer.Exit(Refused.exit_code)
+
+
+def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None:
+    if path:
+        replace_file(
+            path, render(run, _FORMATS[path.suffix]).encode()
+        )
+    if os.environ.get(github.SUMMARY):
+        github.add_summary(markdown.render(run).encode())
+        for problem in problems:
+            github.annotate(problem)
+
+
+def _read_cluster(common: Common, saved: Path | None) -> Production:
+    if saved is None:
+        app = application(common, live=False)
+        choice = app.session.choice
+        return read_production(ApiObjects(app.session, app.clock, app.sink), choice.context or choice.cluster or "prod")
+    remedy = f"to create one: {suggest.orchestrator('rehearse --save FILE')}"
+    try:
+        with saved.open("rb") as file:
+            content = file.read(MOST_BYTES + 1)
+        if len(content) > MOST_BYTES:
+            raise BadUsage(f"{saved} is larger than {MOST_BYTES >> 20} MiB", remedy=remedy)
+        return production.load(content)
+    except OSError as err:
+        raise BadUsage(f"cannot read {saved}: {err.strerror}", remedy=remedy) from err
+    except ValueError as err:
+        raise BadUsage(f"{saved} is not a saved cluster: {err}", remedy=remedy) from err
+
+
+def _upgrade(to: str, flags: Sequence[str]) -> list[Task]:
+    words = ("upgrade", "apply", *([f"--to={to}"] if to else []), *flags)
+    if mistake := usage_mistake(words):
+        raise BadUsage(mistake, remedy=suggest.orchestrator("upgrade apply --help"))
+    task = spelled_out(root_command(), Task(0, UPGRADE, "upgrade apply"), words)
+    if refused := [flag for flag in task.flags if f"--{flag}" in OF_PLAY - {"--window"}]:
+        raise BadUsage(
+            f"--{refused[0]} cannot be used in a rehearsal",
+            remedy="remove it: the copy has its own kubeconfig, and runs without confirmation",
+        )
+    return [task]
+
+
+def _playbook(what: str, to: str, flags: Sequence[str] | None, variables: Sequence[str]) -> Sequence[Task]:
+    if to or flags:
+        raise BadUsage(
+            "--to and flags after `--` only apply to `rehearse upgrade`",
+            remedy="set playbook variables with -e NAME=VALUE",
+        )
+    playbook, words = read_playbook(playbook_path(what), given_variables(variables))
+    return [
+        spelled_out(root_command(), task, words[number]) if task.command else task
+        for number, task in enumerate(playbook.tasks, start=1)
+    ]
+
+
+def spelled_out(root: Any, task: Task, words: Sequence[str]) -> Task:
+    """Return a step with each flag under its primary name, and positional arguments under an empty key."""
+    parsed = command_line.parse(root, words)
+    flags: dict[str, tuple[Text, ...]] = {}
+    for argument in parsed.arguments if parsed else ():
+        value = str(argument.value).lower() if isinstance(argument.value, bool) else argument.value
+        name = argument.option.removeprefix("--")
+        flags[name] = (*flags.get(name, ()), Text(value, task.line))
+    return replace(task, flags=flags)

@@ -1,0 +1,231 @@
+"""Create a copy of a cluster, run a playbook on it, and report the result."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+
+from orchestrator import child_process
+from orchestrator.child_process import ChildProcess, own_command
+from orchestrator.commands.rehearse import copy_plan
+from orchestrator.commands.rehearse.copy import READY_S, ClusterCopy
+from orchestrator.commands.rehearse.copy_plan import CopyPlan
+from orchestrator.commands.rehearse.kind import KindCluster
+from orchestrator.commands.rehearse.production import Production
+from orchestrator.engine import event_log
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.event_log import EventLog
+from orchestrator.engine.events import NullSink
+from orchestrator.engine.stopping import stopping
+from orchestrator.errors import CommandFailed, Refused
+from orchestrator.kube import session
+from orchestrator.kube.managed import check_kubeadm_upgrades
+from orchestrator.kube.model import Node
+from orchestrator.kube.objects import ApiObjects
+from orchestrator.kube.session import Session
+from orchestrator.maintenance.playbooks.file import Task
+from orchestrator.maintenance.reports.availability import availability, unwatched_s
+from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
+from orchestrator.maintenance.reports.schema import RunDetails
+from orchestrator.output.bodies import utc
+from orchestrator.output.text import count
+from orchestrator.paths import user_directory
+from orchestrator.text import elapsed
+
+#: The name of the copy. Only one rehearsal runs at a time, because two would distort each other's timings.
+NAME = "rehearsal"
+_VERSION = re.compile(r"\d+\.\d+\.\d+", re.ASCII)
+#: Suggestions that need the run's journal or the copy, which are both gone after a rehearsal.
+_NEEDS_COPY = re.compile(r"(?!error:).*: +(kubectl )?orchestrator (resume|undo|runs show|upgrade rollback)\b")
+#: Environment variables that point to the real cluster, its backups and its CI reports.
+_NOT_FOR_COPY = ("ORCHESTRATOR_", "KUBECONFIG", "GITHUB_STEP_SUMMARY")
+REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v{minor}/deb/"
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """How to create the copy."""
+
+    max_nodes: int
+    image: str  # kind's node image; "" for the one that matches the cluster's version
+    repository: str  # the URL of the Kubernetes packages, containing `{minor}`; "" to keep the image's binaries
+    keep: bool  # do not delete the copy afterwards
+
+
+def check_upgrades(known: Production, tasks: Iterable[Task]) -> None:
+    """Raise Refused if a step would upgrade a cluster that kubeadm does not manage, before a copy is created."""
+    if any(task.command.startswith("upgrade ") for task in tasks):
+        check_kubeadm_upgrades([replace(Node.at(node.name, ""), labels=node.labels) for node in known.nodes])
+
+
+class Rehearsal:
+    """The rehearsal on a copy of the cluster `known`."""
+
+    def __init__(self, known: Production, settings: Settings, clock: Clock, say: Callable[[str], None]) -> None:
+        if not any(node.control_plane for node in known.nodes):
+            raise Refused(f"{known.name} has no control plane nodes", remedy="only kubeadm clusters can be rehearsed")
+        if others := [node.version for node in known.nodes if not _VERSION.fullmatch(node.version)]:
+            raise Refused(
+                f"{known.name} runs Kubernetes {others[0]}, which is not an upstream release",
+                remedy="only kubeadm clusters can be rehearsed",
+            )
+        self.directory = user_directory("XDG_STATE_HOME", ".local", "state") / NAME
+        self.backups = self.directory / "backups"
+        self.plan: CopyPlan = copy_plan.plan(known, NAME, settings.max_nodes)
+        self.left_out: list[str] = []  # how the copy differs from the plan
+        self._known = known
+        self._settings = settings
+        self._clock = clock
+        self._say = say
+        self._cluster = KindCluster(NAME, self.directory)
+
+    @contextlib.contextmanager
+    def copy(self) -> Iterator[Session]:
+        """Create the copy, yield a connection to it, and delete it afterwards."""
+        self._cluster.check()
+        self.directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with (self.directory.parent / f"{NAME}.lock").open("w") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError as err:
+                raise Refused("another rehearsal is running on this machine", remedy="wait for it to finish") from err
+            shutil.rmtree(self.directory, ignore_errors=True)
+            self.directory.mkdir(mode=0o700)
+            try:
+                yield self._create()
+            finally:
+                self._clean_up()
+
+    def _clean_up(self) -> None:
+        """Delete the copy. A failure must not hide the result of the rehearsal."""
+        if self._settings.keep:
+            self._say(f"Keeping the copy. To use it: export KUBECONFIG={self._cluster.kubeconfig}")
+        else:
+            self._say("Deleting the copy")
+            try:
+                with stopping(lambda _: None):  # CI systems send several signals to a job that is cancelled
+                    self._cluster.delete()
+            except CommandFailed as err:
+                self._say(f"warning: {err}")
+            else:
+                return
+        self._say(f"To delete it: kind delete cluster --name {NAME}")
+
+    def _create(self) -> Session:
+        version = self.plan.version
+        roles = ["control-plane" if node.control_plane else "worker" for node in self.plan.nodes.values()]
+        image = self._settings.image or self._cluster.image(version)
+        self._say(f"Creating {count(len(roles), 'node')} from {image}")
+        for why in self._cluster.shortcomings(len(roles)):
+            self._say(f"warning: {why}")
+        self._cluster.create(roles, image)
+        connected = session.connect(str(self._cluster.kubeconfig), None)
+        copy = ClusterCopy(
+            self._cluster, ApiObjects(connected, self._clock, NullSink()), self._known, self.plan, self._clock
+        )
+        if self._settings.repository:
+            self._say(f"Installing the Kubernetes {version} packages")
+            copy.install(self._settings.repository)
+        self._match_versions(copy)
+        copy.set_flags()
+        self._say(f"Starting {count(len(self.plan.applications), 'workload')} (up to {elapsed(READY_S)})")
+        copy.fill()
+        for name in copy.wait():
+            self._say(f"warning: {name} is not ready on the copy after {elapsed(READY_S)}")
+        return connected
+
+    def _match_versions(self, copy: ClusterCopy) -> None:
+        """Give the control plane production's patch version, because kind publishes node images for only a few."""
+        others = copy.other_versions()
+        if not others:
+            return
+        version, of_image = self.plan.version, next(iter(others.values()))
+        if self._settings.repository:
+            self._say(f"Upgrading the copy's control plane from {of_image} to {version}")
+            copy.match_versions(others)
+        else:
+            self.left_out.append(f"version {version}: with --files, the copy starts at the node image's {of_image}")
+
+    def run(self, api: Session, steps: Sequence[dict[str, Any]], title: str) -> RunDetails:
+        """Run the steps on the copy with `play`, and return the result."""
+        began = self._clock.wall()
+        with AvailabilityRecorder(api, EventLog(self.directory, NullSink(), self._clock)):
+            code, error = self._play(steps, title)
+        ended, events = self._clock.wall(), event_log.read(self.directory)
+        return RunDetails(
+            id="",
+            title=title,
+            state="failed" if code else "finished",
+            exit_code=code,
+            error=error,
+            remedy="",
+            owner="",
+            machine="",
+            server="",
+            context="",
+            started=utc(began),
+            ended=utc(ended),
+            took_s=round(ended - began, 3),
+            interruptions=[],
+            nodes=[],
+            availability=list(availability(events)),
+            unwatched_s=unwatched_s(events),
+            commands=[],
+            runs=self._runs(),
+        )
+
+    def _play(self, steps: Sequence[dict[str, Any]], title: str) -> tuple[int, str]:
+        """Return the exit code, and the output from the first error onwards."""
+        playbook = self.directory / "playbook.yaml"
+        playbook.write_text(json.dumps({"name": title, "steps": steps}, indent=1), encoding="utf-8")  # JSON is YAML
+        argv = own_command("play", str(playbook), "--yes", f"--kubeconfig={self._cluster.kubeconfig}")
+        errors: list[str] = []
+        program: ChildProcess[str]
+        with ChildProcess(
+            argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=self._environment(), encoding="utf-8"
+        ) as program:
+            try:
+                for line in program.stdout or ():
+                    if not self._settings.keep and _NEEDS_COPY.match(line):
+                        continue
+                    if errors or line.startswith("error:"):
+                        errors.append(line)
+                    with contextlib.suppress(OSError, ValueError):  # stderr is closed
+                        sys.stderr.write(line)
+                code = program.wait()
+            except BaseException:
+                for number in (signal.SIGINT, signal.SIGTERM):  # two requests: do not finish the running steps
+                    program.send_signal(number)
+                raise
+        return code, "".join(errors).strip()
+
+    def _runs(self) -> list[RunDetails]:
+        """Return the runs on the copy. They have no IDs here, because they cannot be resumed."""
+        # `last` would be the playbook's newest command. The copy's state directory has only one playbook.
+        argv = own_command("runs", "show", "play-", "--output=json")
+        shown = child_process.run(argv, capture_output=True, env=self._environment())
+        if shown.returncode:
+            return []
+        run = msgspec.convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
+        for each in (run, *run.runs):
+            each.id = ""
+        return run.runs
+
+    def _environment(self) -> dict[str, str]:
+        """Return an environment without this user's settings, which point to the real hosts and destinations."""
+        settings = self.directory / "settings.yaml"
+        settings.touch()
+        kept = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_COPY)}
+        return {**kept, "ORCHESTRATOR_CONFIG": str(settings), "XDG_STATE_HOME": str(self.directory)}

@@ -1,0 +1,169 @@
+"""Turn a kind cluster into a copy: the same versions, labels, taints, flags, PDBs and workloads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any
+
+from orchestrator.commands.rehearse import production
+from orchestrator.commands.rehearse.copy_plan import CopyPlan, version_key
+from orchestrator.commands.rehearse.kind import KindCluster
+from orchestrator.commands.rehearse.production import APPLICATIONS, BUDGETS, KUBEADM_CONFIG, Production
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import GoalNotReached
+from orchestrator.kube.objects import ApiObjects
+from orchestrator.text import elapsed
+
+_MANIFESTS = "/etc/kubernetes/manifests"
+_PAUSE_S = 2.0
+#: How long to wait for the control plane to restart with new flags, and for workloads to start.
+READY_S = 300.0
+
+
+def read_production(api: ApiObjects, name: str) -> Production:
+    """Read what a rehearsal needs to know about a cluster. Nothing is changed."""
+    pods = api.listed(*production.CONTROL_PLANE_PODS)
+    config = (api.found(KUBEADM_CONFIG) or {}).get("data", {}).get("ClusterConfiguration", "")
+    return Production(
+        name=name,
+        nodes=[production.node(item, pods) for item in api.listed("/api/v1/nodes")],
+        arguments=production.arguments(config),
+        applications=[
+            production.application(kind, item) for kind, path in APPLICATIONS.items() for item in api.listed(path)
+        ],
+        budgets=[production.budget(item) for item in api.listed(BUDGETS)],
+    )
+
+
+class ClusterCopy:
+    """Fills a new kind cluster with a copy of `known`."""
+
+    def __init__(self, cluster: KindCluster, api: ApiObjects, known: Production, plan: CopyPlan, clock: Clock) -> None:
+        self._cluster = cluster
+        self._api = api
+        self._known = known
+        self._plan = plan
+        self._clock = clock
+
+    def install(self, repository: str) -> None:
+        """Give each node the packages of its own version.
+
+        `repository` is the URL of the packages, with `{minor}` in it.
+        """
+
+        def install(name: str) -> None:
+            version = self._plan.nodes[name].version
+            self._cluster.install(name, repository.replace("{minor}", version.rpartition(".")[0]), version)
+
+        run_all(self._plan.nodes, install)
+
+    def other_versions(self) -> dict[str, str]:
+        """Return the control plane nodes whose API server does not have production's version, with the version."""
+        found = {}
+        for name, node in self._plan.nodes.items():
+            if node.control_plane:
+                version = production.manifest_version(self._cluster.read(name, f"{_MANIFESTS}/kube-apiserver.yaml"))
+                if version and version != node.version:
+                    found[name] = version
+        return found
+
+    def match_versions(self, nodes: Iterable[str]) -> None:
+        """Upgrade these control plane nodes from the version of the node image to that of their packages."""
+        # An upgrade compares manifests and addons with kubeadm's only if kubeadm has the API server's version.
+        cluster_version = ""
+        for name in sorted(nodes, key=lambda name: version_key(self._plan.nodes[name].version)):
+            version = self._plan.nodes[name].version
+            self._cluster.upgrade(name, version, first=version != cluster_version)
+            cluster_version = version
+
+    def set_flags(self) -> None:
+        """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
+        # The kubeconfig of a new kind cluster has admin rights.
+        config = self._api.found(KUBEADM_CONFIG) or {}
+        changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._known.arguments)
+        self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
+        for name, node in self._plan.nodes.items():
+            for component, flags in node.flags.items():
+                path = f"{_MANIFESTS}/{component}.yaml"
+                manifest = self._cluster.read(name, path)
+                new = production.with_flags(manifest, flags)
+                if new != manifest:
+                    self._cluster.write(name, path, new)
+                    restarted = partial(self._runs_with, name, component, flags)
+                    self._wait(f"{component} on {name} (with the flags of {node.name})", restarted)
+
+    def _runs_with(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
+        pod = self._api.found(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
+        conditions = pod.get("status", {}).get("conditions", [])
+        if not any(each["type"] == "Ready" and each["status"] == "True" for each in conditions):
+            return False
+        return all(
+            f"--{name}={value}" in pod["spec"]["containers"][0].get("command", []) for name, value in flags.items()
+        )
+
+    def fill(self) -> None:
+        """Give nodes their labels and taints, and create the PDBs and workloads."""
+        for name, node in self._plan.nodes.items():
+            spec = {"taints": node.taints, "unschedulable": node.cordoned}
+            self._api.merge(f"/api/v1/nodes/{name}", {"metadata": {"labels": node.labels}, "spec": spec})
+        image = self._placeholder_image()
+        objects = [
+            *self._known.budgets,
+            *(self._plan.renamed(_with_image(each, image)) for each in self._plan.applications),
+        ]
+        for namespace in dict.fromkeys(each["metadata"]["namespace"] for each in objects):
+            self._api.created("/api/v1/namespaces", {"metadata": {"name": namespace}})
+        for each in objects:
+            group, plural = each["apiVersion"], f"{each['kind'].lower()}s"
+            self._api.created(f"/apis/{group}/namespaces/{each['metadata']['namespace']}/{plural}", each)
+
+    def wait(self) -> list[str]:
+        """Wait until all workloads are ready. Return those that do not become ready on the copy."""
+        try:
+            self._wait("the workloads", lambda: not self._waiting())
+        except GoalNotReached:
+            return self._waiting()
+        return []
+
+    def _waiting(self) -> list[str]:
+        return [
+            f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+            for path in APPLICATIONS.values()
+            for item in self._api.listed(path)
+            if not _ready(item)
+        ]
+
+    def _placeholder_image(self) -> str:
+        """Return an image that every node has, and that runs until it is stopped: the pause image."""
+        node = self._api.found(f"/api/v1/nodes/{next(iter(self._plan.nodes))}") or {}
+        images = [name for each in node["status"].get("images", []) for name in each.get("names", [])]
+        return next((name for name in images if "/pause" in name and "@" not in name), "registry.k8s.io/pause:3.10")
+
+    def _wait(self, what: str, ready: Callable[[], bool]) -> None:
+        end = self._clock.now() + READY_S
+        while not ready():
+            if self._clock.now() > end:
+                raise GoalNotReached(
+                    f"timed out after {elapsed(READY_S)} waiting for {what} on the copy",
+                    remedy="keep the copy, so that you can inspect it",
+                    with_flags=("--keep-cluster",),
+                )
+            self._clock.sleep(_PAUSE_S)
+
+
+def _with_image(application: Mapping[str, Any], image: str) -> dict[str, Any]:
+    """Return a workload with a placeholder container, so that it can run."""
+    spec = application["spec"]
+    pod = {**spec["template"]["spec"], "containers": [{"name": "stand-in", "image": image}]}
+    return {**application, "spec": {**spec, "template": {**spec["template"], "spec": pod}}}
+
+
+def _ready(item: Mapping[str, Any]) -> bool:
+    status = item.get("status", {})
+    if status.get("observedGeneration", 0) < item["metadata"]["generation"]:
+        return False
+    if "desiredNumberScheduled" in status:
+        return bool(status.get("numberReady", 0) >= status["desiredNumberScheduled"])
+    return bool(status.get("readyReplicas", 0) >= item["spec"].get("replicas", 0))

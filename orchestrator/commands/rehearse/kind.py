@@ -1,0 +1,149 @@
+"""Create and delete the cluster for a rehearsal, with kind and a container engine."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from orchestrator import child_process
+from orchestrator.errors import BadUsage, CommandFailed
+from orchestrator.maintenance.packages.files.node_image import container_engine
+from orchestrator.shell import script
+
+_INSTALL = script(__file__, "install_kubernetes.sh")
+_MATCH_VERSION = script(__file__, "match_version.sh")
+#: What registries respond for a tag that does not exist. Source: distribution's `manifest unknown`; docker's own texts.
+_NO_IMAGE = re.compile(r"manifest (for .* )?(unknown|not found)|: not found|No such (image|manifest)", re.IGNORECASE)
+_LAST_LINES = 12
+_WATCHES = Path("/proc/sys/fs/inotify/max_user_instances")
+_ENOUGH_WATCHES = 512
+_CGROUPS = Path("/sys/fs/cgroup")
+_EVERYWHERE = "0.0.0.0"  # noqa: S104  only the nodes of a copy, which has no secrets
+
+
+class KindCluster:
+    """A kind cluster. Its kubeconfig is in `directory`."""
+
+    def __init__(self, name: str, directory: Path) -> None:
+        self.name = name
+        self.kubeconfig = directory / "kubeconfig"
+        self._settings = directory / "kind.json"
+        self._engine = container_engine()
+        # The engine of a CI job is often another container. Source: kind 0.33 `kubeadm/config.go`: the API server's
+        # certificate is for localhost.
+        self._engine_host = urlsplit(os.environ.get("DOCKER_HOST", "")).hostname or ""
+
+    def check(self) -> None:
+        """Raise BadUsage unless kind and a container engine are installed."""
+        for program in ("kind", self._engine):
+            if shutil.which(program) is None:
+                raise BadUsage(
+                    f"a rehearsal needs {program}, which is not installed",
+                    remedy=f"install {program}: https://kind.sigs.k8s.io/docs/user/quick-start",
+                )
+
+    def image(self, version: str) -> str:
+        """Return kind's node image of a version, or of the next older patch version that was published."""
+        minor, _, patch = version.rpartition(".")
+        for older in range(int(patch), -1, -1):
+            # Fully qualified, because podman has no default registry.
+            image = f"docker.io/kindest/node:v{minor}.{older}"
+            known = _run([self._engine, "image", "inspect", image])
+            pulled = known if known.returncode == 0 else _run([self._engine, "pull", "--quiet", image])
+            if pulled.returncode == 0:
+                return image
+            if not _NO_IMAGE.search(pulled.stderr):
+                raise _failed(
+                    pulled, f"cannot pull {image}", "fix the error above, or use a mirror with --node-image IMAGE"
+                )
+        raise CommandFailed(
+            f"kind has no node image for Kubernetes {version}", remedy="pass one with --node-image IMAGE"
+        )
+
+    def create(self, roles: Sequence[str], image: str) -> None:
+        """Create the cluster, replacing any that an earlier rehearsal left behind."""
+        self.delete()
+        settings = {
+            "kind": "Cluster",
+            "apiVersion": "kind.x-k8s.io/v1alpha4",
+            "networking": {"apiServerAddress": _EVERYWHERE} if self._engine_host else {},
+            "nodes": [{"role": role} for role in roles],
+        }
+        self._settings.write_text(json.dumps(settings), encoding="utf-8")
+        argv = ["kind", "create", "cluster", f"--name={self.name}", f"--config={self._settings}", f"--image={image}"]
+        created = _run([*argv, f"--kubeconfig={self.kubeconfig}", "--wait=3m"])
+        if created.returncode:
+            newer = "see the error above. Recent node images need a recent kind; to check yours: kind version"
+            raise _failed(created, "kind could not create the copy", "\n".join(self.shortcomings(len(roles))) or newer)
+        if self._engine_host:
+            text = self.kubeconfig.read_text(encoding="utf-8")
+            server = f"tls-server-name: localhost\n    server: https://{self._engine_host}:"
+            self.kubeconfig.write_text(text.replace(f"server: https://{_EVERYWHERE}:", server), encoding="utf-8")
+
+    def shortcomings(self, nodes: int, watches: Path = _WATCHES, cgroups: Path = _CGROUPS) -> list[str]:
+        """Return the reasons why this number of nodes may not start on this machine, each with its fix."""
+        # Source: kind, "Known Issues": each node needs inotify instances, and the default of 128 is too few for
+        # several. Kubernetes 1.35, release notes: kubelets do not start on cgroup v1.
+        found: list[str] = []
+        if self._engine_host:  # the nodes are on another machine
+            return found
+        with contextlib.suppress(OSError, ValueError):  # not Linux: the nodes are in a virtual machine
+            if nodes > 1 and int(watches.read_text()) < _ENOUGH_WATCHES:
+                more = f"sudo sysctl fs.inotify.max_user_instances={_ENOUGH_WATCHES}"
+                found.append(f"this machine allows too few inotify instances for several nodes: {more}")
+        if cgroups.exists() and not (cgroups / "cgroup.controllers").exists():
+            found.append("this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2")
+        return found
+
+    def delete(self) -> None:
+        """Delete the cluster, if there is one."""
+        deleted = _run(["kind", "delete", "cluster", f"--name={self.name}", f"--kubeconfig={self.kubeconfig}"])
+        if deleted.returncode:
+            raise _failed(deleted, "kind could not delete the copy")
+
+    def install(self, node: str, repository: str, version: str) -> None:
+        """Install the Kubernetes packages on a node, replacing kind's unpackaged binaries."""
+        self._execute(node, _INSTALL, repository, version, what=f"install Kubernetes {version}")
+
+    def upgrade(self, node: str, version: str, *, first: bool) -> None:
+        """Run `kubeadm upgrade` on a control plane node. The `first` one of a version also sets the cluster's."""
+        mode = "apply" if first else "node"
+        self._execute(node, _MATCH_VERSION, mode, f"v{version}", what=f"upgrade the control plane to {version}")
+
+    def read(self, node: str, path: str) -> str:
+        """Return a text file of a node."""
+        return self._execute(node, 'cat -- "$1"', path, what=f"read {path}")
+
+    def write(self, node: str, path: str, text: str) -> None:
+        """Replace a text file of a node. The kubelet must not see half a manifest, or a second file next to it."""
+        new = f"/etc/kubernetes/{path.rpartition('/')[2]}.new"
+        self._execute(
+            node, 'cat > "$1" && chmod 600 "$1" && mv -- "$1" "$2"', new, path, what=f"write {path}", stdin=text
+        )
+
+    def _execute(self, node: str, code: str, *words: str, what: str, stdin: str = "") -> str:
+        done = _run([self._engine, "exec", "-i", node, "sh", "-c", code, "sh", *words], stdin)
+        if done.returncode:
+            raise _failed(done, f"{node}: cannot {what}")
+        return done.stdout
+
+
+def _run(argv: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a program in a session of its own: Ctrl-C is for this process, which cleans up after the program."""
+    return child_process.run(
+        argv, capture_output=True, input=stdin, encoding="utf-8", errors="replace", start_new_session=True
+    )
+
+
+def _failed(done: subprocess.CompletedProcess[str], what: str, remedy: str = "") -> CommandFailed:
+    err = CommandFailed(what, remedy=remedy or "see the error above", rc=done.returncode)
+    for line in (done.stderr or done.stdout).strip().splitlines()[-_LAST_LINES:]:
+        err.add_note(line)
+    return err

@@ -1,0 +1,62 @@
+"""`resources diff`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import Common, From, Identity
+from orchestrator.cli.output import show
+from orchestrator.commands.resources import repository
+from orchestrator.commands.resources.diff import command as diffs
+from orchestrator.commands.resources.diff import output as differences
+from orchestrator.errors import BadUsage
+
+#: Exit code of a comparison that finds differences.
+DIFFERENT = 3
+
+
+@command(
+    "orchestrator resources diff before after",
+    "orchestrator resources diff last --live",
+    ssh=True,
+    exits={0: "No differences", DIFFERENT: "There are differences", 40: "A stored export is damaged or unreadable"},
+)
+def diff(
+    before: Annotated[
+        str,
+        typer.Argument(
+            metavar="BEFORE", help="An export, a directory of manifests, a stored export's name, or `last`."
+        ),
+    ],
+    after: Annotated[
+        str | None, typer.Argument(metavar="AFTER", help="The export to compare with. Omit it with --live.")
+    ] = None,
+    live: Annotated[bool, typer.Option("--live", help="Compare with the running cluster.")] = False,
+    identity: Identity = None,
+    source: From = None,
+    *,
+    common: Common,
+) -> None:
+    """Compare two exports, or an export with the cluster.
+
+    Secret values are never shown.
+    """
+    if (after is None) != live:
+        raise BadUsage(
+            "pass either a second export or --live", remedy=suggest.orchestrator("resources diff", before, "--live")
+        )
+    app, destinations, identities = application(common, patience_s=repository.PATIENCE_S), source or (), identity or ()
+    with repository.open_export(app, before, destinations, identities) as old:
+        if after is None:
+            found = diffs.diff_live(app, old)
+        else:
+            with repository.open_export(app, after, destinations, identities) as new:
+                found = diffs.diff(old, new)
+    show(common.output, differences.document(found), differences.difference(found), verbatim=True)
+    if not found.same:
+        raise typer.Exit(DIFFERENT)

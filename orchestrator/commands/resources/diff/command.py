@@ -1,0 +1,92 @@
+"""Compare two exports, or an export with the cluster."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.resources.export.command import ExportOptions, SecretValues, export
+from orchestrator.commands.resources.export.selection import ExportSelection
+from orchestrator.errors import ApiError, BadUsage
+from orchestrator.maintenance.manifests.compare import LEFT_OUT as VALUES_LEFT_OUT
+from orchestrator.maintenance.manifests.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
+from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT, parse_path
+from orchestrator.maintenance.manifests.read_export import Export, read_export
+from orchestrator.output.text import count
+
+
+def diff(before: Path, after: Path) -> Difference:
+    """Compare two exports."""
+    exports = read_export(before), read_export(after)
+    found = compare(*map(_objects, exports))
+    notes = tuple(_notes(*exports))
+    if places := implied_namespaces(found):  # handwritten manifests often leave the namespace to `kubectl -n`
+        found = compare(*(_placed(_objects(export), places) for export in exports))
+        notes = (*notes, f"{count(len(places), 'object')} without a namespace matched by kind and name")
+    return replace(found, notes=notes)
+
+
+def diff_live(app: Connection, before: Path) -> Difference:
+    """Compare an export with the same selection of objects in the cluster."""
+    index = read_export(before).index
+    if not index:
+        raise BadUsage(
+            f"--live needs an export, but {before} is not one", remedy=suggest.orchestrator("resources export DIR")
+        )
+    chosen = index["selection"]
+    selection = ExportSelection(
+        namespaces=tuple(chosen.get("namespaces", ())),
+        kinds=tuple(chosen.get("kinds", ())),
+        excluded=tuple(chosen.get("excluded", ())),
+        selector=chosen.get("selector", ""),
+    )
+    # Secret values are read only if the export contains them. Only this user can read the directory.
+    secrets = SecretValues.PLAIN if index["secrets"] == SecretValues.PLAIN else SecretValues.OMIT
+    with tempfile.TemporaryDirectory(prefix="orchestrator-") as directory:
+        target = Path(directory, "live")
+        result = export(app, ExportOptions(target, selection, raw=index["raw"], secrets=secrets))
+        if result.unread:
+            raise ApiError(
+                f"cannot read all of the cluster: {'; '.join(f'{name}: {why}' for name, why in result.unread.items())}",
+                remedy=f"export without these kinds: {suggest.orchestrator('resources export DIR --exclude KIND')}",
+            )
+        return diff(before, target)
+
+
+def _placed(manifests: Iterable[dict[str, Any]], places: Mapping[ObjectKey, str]) -> Iterator[dict[str, Any]]:
+    """Yield manifests, with the namespaces of objects that have none."""
+    for manifest in manifests:
+        place = places.get(key_of(manifest))
+        yield {**manifest, "metadata": {**manifest["metadata"], "namespace": place}} if place else manifest
+
+
+def _notes(before: Export, after: Export) -> Iterator[str]:
+    """Yield reasons why the comparison may be unreliable. Call this after reading both exports."""
+    for source in (before, after):
+        yield from source.notes()
+        if not source.index.get("complete", True):
+            unread = ", ".join(source.index.get("unread", ())) or "its export was interrupted"
+            yield f"{source.title} is incomplete: {unread}"
+    for name in ("selection", "raw"):
+        if before.index and after.index and before.index.get(name) != after.index.get(name):
+            yield f"the exports were made with different options ({name})"
+
+
+def _objects(source: Export) -> Iterator[dict[str, Any]]:
+    """Yield the objects, and what is known of Secrets without values."""
+    for path, content in source.files():
+        for found in source.objects_of(path, content):
+            yield found.manifest
+        ref = parse_path(path)
+        if ref and path.endswith((LEFT_OUT, ENCRYPTED)):
+            encrypted = {"encrypted": source.index.get("encrypted", {}).get(path)}
+            known = yaml.safe_load(content) if path.endswith(LEFT_OUT) else encrypted
+            metadata = {"name": ref.name, "namespace": ref.namespace}
+            yield {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, VALUES_LEFT_OUT: known}

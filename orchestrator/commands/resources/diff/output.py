@@ -1,0 +1,126 @@
+"""The differences of two exports, as text and as a document."""
+
+from __future__ import annotations
+
+import difflib
+import json
+from collections.abc import Iterator
+from itertools import pairwise
+from os.path import commonprefix
+
+from orchestrator.maintenance.manifests.compare import Difference, FieldChange
+from orchestrator.output.bodies import build
+from orchestrator.output.schema import Document, Shape
+from orchestrator.output.text import count
+
+_WIDTH = 80
+#: The maximum number of lines to show, and of characters to compare line by line.
+_MOST_LINES = 20
+_MOST_CHARACTERS = 100_000
+
+
+class FieldDifferenceShape(Shape):
+    """A field that differs."""
+
+    path: str  # Such as `spec.template.spec.containers[web].image`.
+    before: str | None  # The old value as JSON. Null if there is no such field.
+    after: str | None  # The new value as JSON. Null if there is no such field.
+    secret: bool  # Whether the field belongs to a Secret. If so, its values are replaced by empty strings.
+
+
+class ObjectDifferenceShape(Shape):
+    """An object that only one export has, or that differs."""
+
+    change: str  # `added`, `removed` or `changed`.
+    namespace: str | None  # Null if the object has none.
+    group: str  # The API group. Empty for the core group.
+    kind: str  # Such as `Deployment`.
+    name: str  # The name of the object.
+    fields: list[FieldDifferenceShape]  # The fields that differ. Empty unless the object is `changed`.
+
+
+class ResourceDifference(Document):
+    """The result of `resources diff`."""
+
+    same: bool  # Whether no difference is known.
+    objects: list[ObjectDifferenceShape]  # The objects that differ.
+    #: The number of Secrets that are in both exports, but without their values in at least one.
+    secrets_not_compared: int
+    notes: list[str]  # Why the comparison may be unreliable, such as an incomplete export. Free text.
+
+
+def difference(found: Difference) -> str:
+    """Format the differences as text."""
+    lines = [f"added    {key.text}" for key in found.added]
+    lines += [f"removed  {key.text}" for key in found.removed]
+    for key, changes in found.changed.items():
+        lines.append(f"changed  {key.text}")
+        for change in changes:
+            lines += _field(change)
+    numbers = f"{len(found.added)} added, {len(found.removed)} removed, {len(found.changed)} changed"
+    lines.append("no differences" if found.same else numbers)
+    if found.secrets_not_compared:
+        lines.append(f"not compared: the values of {count(found.secrets_not_compared, 'Secret')} that an export omits")
+    return "\n".join([*lines, *(f"note: {note}" for note in found.notes)])
+
+
+def _field(change: FieldChange) -> Iterator[str]:
+    if change.secret:
+        how = "added" if change.before is None else "removed" if change.after is None else "changed"
+        yield f"  {change.path}: {how} (value hidden)"
+        return
+    before, after = (_text(value) for value in (change.before, change.after))
+    line = f"  {change.path}: {before or '(none)'} → {after or '(none)'}"
+    if "\n" not in line and len(line) <= _WIDTH:
+        yield line
+        return
+    yield f"  {change.path}:"
+    if len(before) + len(after) > _MOST_CHARACTERS:
+        yield f"    {count(len(before), 'character')} → {count(len(after), 'character')}"
+        return
+    compared = difflib.ndiff(before.split("\n") if before else [], after.split("\n") if after else [])
+    lines = [line for line in compared if line[0] in "+-"]
+    same = 0
+    for line, following in pairwise([*lines[:_MOST_LINES], " "]):
+        if line[0] == "-":  # the new text follows
+            same = len(commonprefix([line[2:], following[2:]])) if following[0] == "+" else 0  # noqa: RUF071  no paths
+        yield f"    {line[0]} {_cut(line[2:], same)}"
+        same = same if line[0] == "-" else 0
+    if len(lines) > _MOST_LINES:
+        yield f"    ... and {count(len(lines) - _MOST_LINES, 'more line')}"
+
+
+def _cut(line: str, same: int) -> str:
+    """Cut a long line around the place where it begins to differ."""
+    room = _WIDTH - len("    - ")
+    if len(line) <= room:
+        return line
+    start = max(0, min(same - room // 3, len(line) - room + 1))
+    shown = f"…{line[start:]}" if start else line
+    return shown if len(shown) <= room else f"{shown[: room - 1]}…"
+
+
+def _text(value: str | None) -> str:
+    """Return a text as it is, and anything else as JSON. Control characters are escaped."""
+    if value is None:
+        return ""
+    text = json.loads(value)
+    plain = isinstance(text, str) and text and all(line.isprintable() for line in text.split("\n"))
+    return text if plain else value
+
+
+def document(found: Difference) -> ResourceDifference:
+    """Build the result of `resources diff`."""
+    changes = (("added", found.added), ("removed", found.removed), ("changed", found.changed))
+    objects = [
+        build(
+            ObjectDifferenceShape,
+            key,
+            change=change,
+            namespace=key.namespace or None,
+            fields=found.changed.get(key, ()),
+        )
+        for change, keys in changes
+        for key in keys
+    ]
+    return build(ResourceDifference, found, objects=objects)

@@ -1,0 +1,111 @@
+"""`resources export`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from orchestrator.cli import command_line
+from orchestrator.cli.context import application, split
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, Keep, Kinds, Namespaces, Recipient
+from orchestrator.cli.output import show
+from orchestrator.commands.resources import repository
+from orchestrator.commands.resources.export import command as exports
+from orchestrator.commands.resources.export import output as texts
+from orchestrator.commands.resources.export.selection import ExportSelection
+from orchestrator.commands.resources.export.store import export_to
+from orchestrator.errors import BadUsage, OrchestratorError
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.storage.encryption import encryptor
+from orchestrator.maintenance.storage.keys import check_recipients
+
+
+@command(
+    "orchestrator resources export prod",
+    "orchestrator resources export shop.tar.zst --namespace shop",
+    "orchestrator resources export --to s3://backups/prod --keep daily=7,weekly=4",
+    ssh=True,
+    exits={PARTIAL: "Some kinds could not be read; the rest was exported", 40: "A destination could not be written"},
+)
+def export(
+    target: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="DIR|FILE.tar.zst", help="A directory, such as a Git checkout, or an archive.", show_default="--to"
+        ),
+    ] = None,
+    namespace: Namespaces = None,
+    kind: Kinds = None,
+    exclude: ExcludedKinds = None,
+    selector: Annotated[
+        str, typer.Option("--selector", "-l", metavar="LABELS", help="Only objects with these labels.")
+    ] = "",
+    raw: Annotated[bool, typer.Option("--raw", help="Export all objects with all of their fields.")] = False,
+    secrets: Annotated[
+        exports.SecretValues | None,
+        typer.Option(
+            "--secrets", metavar="MODE", help="How to export Secret values: omit, encrypted or plain.",
+            show_default="omit, or encrypted if you pass --recipient without DIR",
+        ),
+    ] = None,
+    recipient: Recipient = None,
+    to: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO",
+            help="Instead of DIR: store an archive at this backup destination. Can be repeated.",
+            show_default="your state directory",
+        ),
+    ] = None,
+    keep: Keep = "",
+    *,
+    common: Common,
+) -> None:  # fmt: skip
+    """Export each object in the cluster to a YAML file.
+
+    kubectl can apply the files to any cluster. Objects that Kubernetes recreates, such as a Deployment's pods, are
+    skipped. Exporting to the same directory again rewrites only the files of changed objects.
+
+    Without DIR, the command stores one archive at each destination, encrypted if you pass --recipient.
+    """
+    parse_selector("--selector", selector)
+    if target and (typed := [option for option in ("--to", "--keep") if _is_typed(option)]):
+        raise BadUsage(
+            f"{typed[0]} cannot be combined with a directory or file", remedy=f"omit either {typed[0]} or {target}"
+        )
+    encrypted = secrets is exports.SecretValues.ENCRYPTED
+    recipients = check_recipients(recipient or ()) if encrypted or not target else ()
+    if encrypted and not recipients:
+        raise BadUsage(
+            "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"
+        )
+    options = exports.ExportOptions(
+        target=target or Path(),
+        selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),
+        raw=raw,
+        secrets=secrets or (exports.SecretValues.OMIT if target or not recipients else exports.SecretValues.ENCRYPTED),
+        recipients=recipients,
+        encrypt=encryptor(recipients) if recipients else bytes,
+    )
+    app = application(common, patience_s=repository.PATIENCE_S)
+    failures: list[OrchestratorError] = []
+    if target:
+        result = exports.export(app, options)
+    else:
+        result, failures = export_to(app, options, to or (), recipients, keep)
+    show(common.output, texts.export_document(result), texts.export(result))
+    for other in failures[1:]:
+        failures[0].add_note(str(other))
+    if failures:
+        raise failures[0]
+    if result.unread:
+        raise typer.Exit(PARTIAL)
+
+
+def _is_typed(option: str) -> bool:
+    """Whether an option is on the command line, and not only in the environment."""
+    line = command_line.process.line
+    return bool(line and line.typed and line.typed.value_of(option))

@@ -1,0 +1,254 @@
+"""Read all objects of a cluster, and write each to its own file."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.resources.export.selection import ExportSelection, choose_types, relevant_failures
+from orchestrator.engine.parallel import TaskFailed, Workers
+from orchestrator.errors import ApiError, ApiForbidden, BadUsage
+from orchestrator.kube.discovery import ResourceType, discover
+from orchestrator.kube.manifests import applicable, created_again
+from orchestrator.kube.objects import ApiObjects, is_refusal
+from orchestrator.maintenance.manifests.files import ExportWriter, as_file
+from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT, ObjectPath, path_of
+
+#: How many kinds are read in parallel. More would only wait for the interpreter, and hold more pages in memory.
+AT_ONCE = 4
+#: Part of a selection -> its option.
+_FLAGS = {"namespaces": "--namespace", "kinds": "--kind", "excluded": "--exclude", "selector": "--selector"}
+
+
+class SecretValues(StrEnum):
+    """How Secret values are exported."""
+
+    OMIT = "omit"
+    ENCRYPTED = "encrypted"
+    PLAIN = "plain"
+
+
+@dataclass(frozen=True, slots=True)
+class ExportOptions:
+    """How to export, and what."""
+
+    target: Path
+    selection: ExportSelection
+    raw: bool = False  # write the objects as the server has them
+    secrets: SecretValues = SecretValues.OMIT
+    recipients: tuple[str, ...] = ()
+    encrypt: Callable[[bytes], bytes] = bytes  # for the recipients
+
+
+@dataclass(frozen=True, slots=True)
+class Exported:
+    """What an export wrote, and what it left out."""
+
+    target: Path
+    secrets: SecretValues
+    counts: Mapping[str, int]  # `deployments.apps` -> objects with a file
+    secrets_left_out: int  # Secrets without their values
+    created_again: int  # objects without a file, because Kubernetes recreates them
+    unread: Mapping[str, str]  # kinds and versions of API groups that could not be read -> why
+    destinations: tuple[str, ...] = ()  # where the archive is, if it was not written to `target`, which is its name
+    deleted: tuple[str, ...] = ()  # the names of old exports there
+
+
+@dataclass(slots=True)
+class _Tally:
+    """What was written of one kind."""
+
+    known: ResourceType
+    written: int = 0
+    left_out: int = 0
+    created_again: int = 0
+    encrypted: dict[str, str] = field(default_factory=dict)  # path -> what the ciphertext was made of
+
+
+def export(app: Connection, options: ExportOptions) -> Exported:
+    """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
+    reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
+    with ExportWriter(options.target, private=options.secrets is not SecretValues.OMIT) as writer:
+        _check_former_export(writer, options)
+        discovery = discover(reader)
+        types = choose_types(discovery, options.selection)
+        _check_namespaces(reader, options.selection.namespaces)
+        tallies, failures = _Export(reader, writer, options).run(types)
+        unread = {**relevant_failures(discovery.failed, options.selection), **failures}
+        groups = {version.partition("/")[0] for version in unread if "/" in version}
+
+        read = {tally.known.full_name for tally in tallies}
+
+        def is_unread(resource: str, group: str) -> bool:
+            name = f"{resource}.{group}".removesuffix(".")
+            return name not in read and (group in groups or name in unread)
+
+        kept = [
+            kind
+            for kind in writer.former.get("kinds", ())
+            if is_unread(kind["resource"], kind["apiVersion"].rpartition("/")[0])
+        ]
+        index = _index(options, tallies, unread, kept)
+        with suppress(ApiForbidden):
+            index["cluster"] = reader.identity()
+        writer.finish(index, keeps=lambda ref: is_unread(ref.resource, ref.group))
+    return Exported(
+        target=options.target,
+        secrets=options.secrets,
+        counts={tally.known.full_name: tally.written for tally in tallies if tally.written},
+        secrets_left_out=sum(tally.left_out for tally in tallies),
+        created_again=sum(tally.created_again for tally in tallies),
+        unread=unread,
+    )
+
+
+def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
+    """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
+    # Kinds can be excluded later, such as those of an API that is down.
+    former, now = writer.former.get("selection"), selection_of(options)
+    if former is not None and {**former, "excluded": None} != {**now, "excluded": None}:
+        flags = (
+            f"{flag} {value if isinstance(value, str) else ','.join(value)}"
+            for name, flag in _FLAGS.items()
+            if (value := former.get(name))
+        )
+        raise BadUsage(
+            f"{options.target} contains an export with a different selection: {' '.join(flags) or 'all objects'}",
+            remedy="use the same selection, or a new directory",
+        )
+    secrets = writer.former.get("secrets", SecretValues.OMIT)
+    if options.secrets is SecretValues.OMIT and secrets != SecretValues.OMIT:
+        raise BadUsage(
+            f"{options.target} contains Secret values, which this export would delete",
+            remedy=f"add --secrets {secrets}, or use a new directory",
+        )
+
+
+def _check_namespaces(reader: ApiObjects, namespaces: tuple[str, ...]) -> None:
+    """Refuse a namespace that does not exist: its lists would be empty. Not everybody may read namespaces."""
+    for name in namespaces:
+        with suppress(ApiForbidden):
+            if not reader.found(f"/api/v1/namespaces/{quote(name, safe='')}"):
+                raise BadUsage(f'namespace "{name}" not found', remedy=suggest.kubectl("get namespaces"))
+
+
+def selection_of(options: ExportOptions) -> dict[str, Any]:
+    """Return the selection in the format of the index."""
+    chosen = asdict(options.selection).items()
+    return {name: value if isinstance(value, str) else list(value) for name, value in chosen if value}
+
+
+def _index(
+    options: ExportOptions, tallies: list[_Tally], unread: Mapping[str, str], kept: list[dict[str, Any]]
+) -> dict[str, Any]:
+    """Return the contents of the index. It has no times, so that it only changes if something else does.
+
+    `kept` are the kinds of the former export that could not be read.
+    """
+    kinds = [
+        {"apiVersion": known.api_version, "kind": known.kind, "resource": known.name, "namespaced": known.namespaced}
+        for known in (tally.known for tally in tallies if tally.written)
+    ]
+    return {
+        "complete": not unread,
+        "raw": options.raw,
+        "secrets": options.secrets.value,
+        "selection": selection_of(options),
+        "kinds": sorted([*kinds, *kept], key=lambda kind: (kind["apiVersion"], kind["resource"])),
+        "unread": dict(unread),
+        "encrypted": {path: source for tally in tallies for path, source in sorted(tally.encrypted.items())},
+    }
+
+
+class _Export:
+    """One export, with a thread for each kind that is read."""
+
+    def __init__(self, reader: ApiObjects, writer: ExportWriter, options: ExportOptions) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._options = options
+        self._stopped = threading.Event()
+
+    def run(self, types: tuple[ResourceType, ...]) -> tuple[list[_Tally], dict[str, str]]:
+        """Write all objects of these kinds. Return what was written, and the kinds that could not be read."""
+        tallies: list[_Tally] = []
+        failures: dict[str, ApiError] = {}
+        with Workers(AT_ONCE) as workers:
+            try:
+                for known in types:
+                    workers.submit(known.full_name, partial(self._export, known))
+                while len(tallies) + len(failures) < len(types):
+                    match workers.take(1.0):
+                        case _Tally() as tally:
+                            tallies.append(tally)
+                        case TaskFailed(name, ApiError() as err) if is_refusal(err):
+                            failures[name] = err
+                        case TaskFailed(_, err):
+                            raise err
+                        case _:  # nothing arrived yet
+                            continue
+            finally:
+                self._stopped.set()
+        if failures and not tallies:
+            raise next(iter(failures.values()))
+        tallies.sort(key=lambda tally: tally.known.full_name)
+        return tallies, {name: str(err) for name, err in sorted(failures.items())}
+
+    def _export(self, known: ResourceType) -> _Tally:
+        tally = _Tally(known)
+        for page in self._pages(known):
+            for item in page:
+                if self._stopped.is_set():
+                    return tally
+                self._write({"apiVersion": known.api_version, "kind": known.kind, **item}, tally)
+        return tally
+
+    def _pages(self, known: ResourceType) -> Iterator[list[dict[str, Any]]]:
+        namespaces, selector = self._options.selection.namespaces, self._options.selection.selector
+        query = {"labelSelector": selector} if selector else {}
+        if not namespaces:
+            yield from self._reader.pages(known.path(), query)
+        for name in namespaces:
+            if known.namespaced:
+                yield from self._reader.pages(known.path(name), query)
+            elif namespace := self._reader.found(known.path(name=name)):
+                yield [namespace]
+
+    def _write(self, stored: dict[str, Any], tally: _Tally) -> None:
+        """Write the file of an object, unless Kubernetes recreates the object."""
+        known, metadata, options = tally.known, stored["metadata"], self._options
+        if not options.raw and created_again(stored):
+            tally.created_again += 1
+            return
+        ref = ObjectPath(metadata.get("namespace", ""), known.name, known.group, metadata["name"])
+        tally.written += 1
+        if known.full_name == "secrets" and options.secrets is SecretValues.OMIT:
+            tally.left_out += 1
+            kind, keys = json.dumps(stored.get("type", "")), json.dumps(sorted(stored.get("data") or ()))
+            self._writer.add(path_of(ref, LEFT_OUT), f"type: {kind}\nkeys: {keys}\n".encode())
+        elif known.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
+            # The same text encrypts differently each time, so keep the old file until any of these changes.
+            made_of = [metadata.get("uid"), metadata.get("resourceVersion"), options.recipients, options.raw]
+            path, source = path_of(ref, ENCRYPTED), hashlib.sha256(json.dumps(made_of).encode()).hexdigest()[:32]
+            tally.encrypted[path] = source
+            former = self._writer.former.get("encrypted", {}).get(path) == source and self._writer.former_content(path)
+            self._writer.add(path, former or options.encrypt(self._content(stored)))
+        else:
+            self._writer.add(path_of(ref), self._content(stored))
+
+    def _content(self, stored: dict[str, Any]) -> bytes:
+        if self._options.raw:
+            return as_file(stored, {})
+        made = applicable(stored)
+        return as_file(made.manifest, made.facts)

@@ -1,0 +1,89 @@
+"""Export into one archive, and keep it at backup destinations."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from secrets import token_hex
+
+from orchestrator import __version__
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.stores import Store
+from orchestrator.commands.resources.export.command import Exported, ExportOptions, SecretValues, export, selection_of
+from orchestrator.commands.resources.repository import ExportRecord, cluster_id, open_store, prune
+from orchestrator.errors import BadUsage, OrchestratorError
+from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
+from orchestrator.maintenance.manifests.files import ARCHIVE
+from orchestrator.maintenance.storage import encryption, retention
+from orchestrator.maintenance.storage.destinations.url import parse_destination
+from orchestrator.maintenance.storage.records import RECORD, backup_name, encode
+
+
+def export_to(
+    app: Connection, options: ExportOptions, destinations: Sequence[str], recipients: Sequence[str], keep: str
+) -> tuple[Exported, list[OrchestratorError]]:
+    """Store an export at each destination, and delete old ones there. Also return the destinations' errors.
+
+    Without `destinations`, use the default directory. Secret values are not encrypted individually: the whole archive
+    is encrypted for `recipients`. `keep` is the retention policy; "" deletes nothing.
+    """
+    shown = options.secrets
+    if recipients and shown is not SecretValues.OMIT:
+        shown, options = SecretValues.ENCRYPTED, replace(options, secrets=SecretValues.PLAIN)
+    policy = retention.parse(keep) if keep else None
+    for url in destinations:
+        if parse_destination(url).file:
+            raise BadUsage(f"--to={url} is a file name for an etcd snapshot", remedy="use a directory or a bucket")
+    repository = Repository(app, destinations)
+    stores = [open_store(repository, url) for url in repository.urls]
+    at, cluster = app.clock.wall(), app.session.choice.cluster
+    # Two clusters can have the same name, and be exported at the same time.
+    name, own = f"{backup_name(cluster, at)}-{token_hex(3)}", cluster_id(app)
+    with temp_directory() as directory:
+        path = directory / f"{name}{ARCHIVE}"
+        exported = export(app, replace(options, target=path))
+        if recipients:
+            data = encryption.pack(path, directory / f"{path.name}.age", level=None, recipients=recipients)
+        else:
+            data = encryption.measure(path)
+        record = ExportRecord(
+            name=name,
+            at=at,
+            cluster=cluster,
+            cluster_id=own,
+            complete=not exported.unread,
+            objects=sum(exported.counts.values()),
+            selection=selection_of(options),
+            raw=options.raw,
+            secrets=shown.value,
+            data=data,
+            recipients=tuple(recipients),
+            tool=__version__,
+        )
+        urls: list[str] = []
+        deleted: set[str] = set()
+        failures: list[OrchestratorError] = []
+        for url, store in zip(repository.urls, stores, strict=True):
+            try:
+                _store(store, directory / data.file, record)
+                urls.append(url)
+                deleted |= set(prune(store, record, policy, at) if policy else ())
+            except DESTINATION_ERRORS as err:
+                failures.append(err)
+    stored = replace(
+        exported, target=Path(name), secrets=shown, destinations=tuple(urls), deleted=tuple(sorted(deleted))
+    )
+    return stored, failures
+
+
+def _store(store: Store, path: Path, record: ExportRecord) -> None:
+    """Upload the record, then the archive. The record lets a failed upload be noticed and cleaned up later."""
+    store.put_bytes(encode(record), record.name + RECORD)
+    try:
+        store.put(path, record.data.file, record.data.sha256)
+    except DESTINATION_ERRORS:
+        with contextlib.suppress(*DESTINATION_ERRORS):
+            store.remove(record.name + RECORD)
+        raise

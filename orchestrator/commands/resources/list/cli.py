@@ -1,0 +1,28 @@
+"""`resources list`."""
+
+from __future__ import annotations
+
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import Common, From
+from orchestrator.cli.output import show
+from orchestrator.commands.resources import repository
+from orchestrator.commands.resources.list import output as lists
+from orchestrator.maintenance.backups.repository import Repository
+
+
+@command(
+    "orchestrator resources list",
+    "orchestrator resources list --from s3://backups/prod -o wide",
+    ssh=True,
+    exits={40: "A destination or a record is unreadable"},
+)
+def listing(source: From = None, *, common: Common) -> None:
+    """List the exports at all destinations, newest first, and report missing or truncated archives."""
+    app = application(common, patience_s=repository.PATIENCE_S)
+    destinations = Repository(app, source or ())
+    catalogue = repository.read(destinations)
+    text = lists.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)
+    show(common.output, lists.document(catalogue), text)
+    if catalogue.failed:
+        raise catalogue.failed[0][1]

@@ -1,0 +1,219 @@
+"""Exports at backup destinations: list them, find one, open it, and delete old ones.
+
+They are in the subdirectory `exports`, which the snapshot commands ignore: `NAME.tar.zst`, with `.age` if it is
+encrypted, and the record `NAME.json`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.stores import ReadOnlyStore, Store
+from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid
+from orchestrator.kube.objects import ApiObjects
+from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
+from orchestrator.maintenance.manifests.files import ARCHIVE
+from orchestrator.maintenance.storage import encryption, retention
+from orchestrator.maintenance.storage.catalogue import AT_ONCE
+from orchestrator.maintenance.storage.destinations.url import subdirectory
+from orchestrator.maintenance.storage.records import RECORD, SHAPE, Part, Record, decode_as
+
+#: Longer than for commands that read little, so that a nightly export survives the restart of an API server.
+PATIENCE_S = 30.0
+_DIRECTORY = "exports"
+#: Partial files older than this were left by killed exports.
+_LEFTOVER_S = 86400.0
+
+
+class ExportRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The record of an export."""
+
+    name: str  # the files have this name
+    at: float  # when the export began, in seconds since the epoch
+    cluster: str  # the cluster's name in the kubeconfig
+    cluster_id: str  # the UID of the namespace kube-system
+    complete: bool  # everything that was selected could be read
+    objects: int
+    selection: dict[str, Any]  # as in the index of the export
+    raw: bool
+    secrets: str  # `omit`, `encrypted` or `plain`
+    data: Part
+    recipients: tuple[str, ...] = ()  # age public keys; none if the archive is not encrypted
+    shape: int = SHAPE
+    tool: str = ""
+
+    @property
+    def series(self) -> str:
+        """The export's options. Retention only compares exports with the same options, ignoring exclusions."""
+        return json.dumps([{**self.selection, "excluded": None}, self.raw, self.secrets], sort_keys=True)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredExport:
+    """An export at one destination."""
+
+    record: ExportRecord
+    url: str  # of the directory that has it
+    wrong: str = ""  # how the archive differs from the record; "" if it has the right size
+
+
+@dataclass(frozen=True, slots=True)
+class ExportCatalogue:
+    """The exports of all destinations, newest first."""
+
+    exports: tuple[StoredExport, ...]
+    failed: tuple[tuple[str, OrchestratorError], ...]  # destination or record -> why it could not be read
+
+
+def open_store(repository: Repository, url: str) -> Store:
+    """Open the directory of exports at a destination."""
+    repository.store(url)  # refuses a URL that is not valid, which the subdirectory may hide
+    return repository.store(subdirectory(url, _DIRECTORY))
+
+
+def cluster_id(app: Connection) -> str:
+    """Return a unique ID for this cluster. Names and certificates are not unique."""
+    reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
+    if identity := reader.identity():
+        return identity
+    raise Refused(
+        "cannot identify the cluster: it has no kube-system namespace", remedy="export to a directory instead"
+    )
+
+
+# ---- list and find ----------------------------------------------------------------------------------------------
+
+
+def read(repository: Repository) -> ExportCatalogue:
+    """Read the records of all destinations."""
+    exports: list[StoredExport] = []
+    failed: list[tuple[str, OrchestratorError]] = []
+    for url in repository.urls:
+        try:
+            found, unread = _read(open_store(repository, url))
+            exports += found
+            failed += unread
+        except DESTINATION_ERRORS as err:
+            failed.append((url, err))
+    return ExportCatalogue(tuple(sorted(exports, key=lambda e: (-e.record.at, e.record.name))), tuple(failed))
+
+
+def _read(store: ReadOnlyStore) -> tuple[list[StoredExport], list[tuple[str, OrchestratorError]]]:
+    sizes = {file.name: file.size_bytes for file in store.names()}
+
+    def read_record(name: str) -> StoredExport | tuple[str, OrchestratorError]:
+        where = f"{store.url}/{name}"
+        try:
+            record = decode_as(ExportRecord, store.get_bytes(name), where, "an export")
+            stem = name.removesuffix(RECORD)
+            if record.name != stem or record.data.file not in (stem + ARCHIVE, f"{stem}{ARCHIVE}.age"):
+                raise SnapshotInvalid(
+                    f"{where} refers to files that do not belong to it", remedy="find out what wrote that file"
+                )
+        except SnapshotInvalid as err:
+            return where, err
+        size_bytes = sizes.get(record.data.file)
+        wrong = "" if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or truncated"
+        return StoredExport(record, store.url, wrong)
+
+    with ThreadPoolExecutor(AT_ONCE, "exports") as pool:
+        results = list(pool.map(read_record, [name for name in sizes if name.endswith(RECORD)]))
+    return [r for r in results if isinstance(r, StoredExport)], [r for r in results if isinstance(r, tuple)]
+
+
+def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
+    """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster."""
+    catalogue = read(repository)
+    exports = list(catalogue.exports)
+    if name == "last":
+        # A time in the future comes from a wrong clock.
+        own, now = cluster_id(app), app.clock.wall()
+        exports = [e for e in exports if e.record.cluster_id == own and e.record.at <= now and not e.wrong]
+        exports = ([e for e in exports if e.record.complete] or exports)[:1]
+    else:
+        exact = [e for e in exports if e.record.name == name]
+        exports = exact or [e for e in exports if e.record.name.startswith(name)]
+    names = list(dict.fromkeys(e.record.name for e in exports))
+    if not names:
+        unread = "".join(f"; {err}" for _, err in catalogue.failed)
+        what = "no export of this cluster" if name == "last" else f"{name} is not a local file, and no such export was"
+        raise BadUsage(
+            f"{what} found in {', '.join(repository.urls)}{unread}",
+            remedy=f"pass a file or directory, or list the stored exports: {suggest.orchestrator('resources list')}",
+        )
+    if len(names) > 1:
+        raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
+    return next((e for e in exports if not e.wrong), exports[0])
+
+
+@contextlib.contextmanager
+def open_export(
+    app: Connection, source: str, destinations: Sequence[str], identities: Sequence[Path]
+) -> Iterator[Path]:
+    """Yield the path of an export, which is valid inside the context.
+
+    `source` is a local file or directory, and otherwise the name of an export at a destination, as for `_find`.
+    """
+    local = not source or "/" in source or Path(source).exists()
+    if local and not source.endswith(f"{ARCHIVE}.age"):
+        yield Path(source)
+        return
+    with temp_directory() as directory:
+        path = Path(source) if local else _fetch(app, source, destinations, identities, directory)
+        if path.suffix == ".age":
+            path, encrypted = directory / path.stem, path
+            encryption.unpack(encrypted, path, compressed=False, identities=identities)
+        yield path
+
+
+def _fetch(
+    app: Connection, name: str, destinations: Sequence[str], identities: Sequence[Path], directory: Path
+) -> Path:
+    repository = Repository(app, destinations)
+    stored = _find(app, repository, name)
+    record = stored.record
+    if stored.wrong:
+        raise SnapshotInvalid(
+            f"{stored.url}: {stored.wrong}", remedy=f"use another export: {suggest.orchestrator('resources list')}"
+        )
+    if record.recipients and not identities:
+        raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
+    repository.fetch(stored.url, record.data, directory / record.data.file)
+    return directory / record.data.file
+
+
+# ---- retention --------------------------------------------------------------------------------------------------
+
+
+def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, now: float) -> tuple[str, ...]:
+    """Delete the exports like `new` that the policy does not keep, and unfinished files. Return the names of exports.
+
+    An incomplete or damaged export never displaces a complete one.
+    """
+    store.tidy(_LEFTOVER_S, now)
+    exports = [e for e in _read(store)[0] if (e.record.cluster_id, e.record.series) == (new.cluster_id, new.series)]
+    good = {e.record.name for e in exports if e.record.complete and not e.wrong}
+    decisions = retention.evaluate([_as_snapshot(e.record) for e in exports], policy, now, good=good)
+    expired = {result.record.name for result in decisions if not result.keep}
+    for record in (e.record for e in exports if e.record.name in expired):
+        store.remove(record.data.file)
+        store.remove(record.name + RECORD)  # last, so that a partly deleted export is deleted later
+    return tuple(sorted(expired))
+
+
+def _as_snapshot(record: ExportRecord) -> Record:
+    """Return an export in the form that retention needs. All have the same cluster and options."""
+    return Record(
+        name=record.name, at=record.at, data=record.data, reason="manual", cluster="", cluster_id="", ca_sha256="",
+        node="", etcd="", kubernetes="", revision=0, keys=0, size_bytes=0, sha256="", members=(),
+    )  # fmt: skip

@@ -1,0 +1,132 @@
+"""`orchestrator resources restore`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import perform
+from orchestrator.cli.context import application, attended, split
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, From, Identity, Kinds, Namespaces
+from orchestrator.cli.output import warn, write_stderr
+from orchestrator.commands.resources.repository import open_export
+from orchestrator.commands.resources.restore import command as restores
+from orchestrator.commands.resources.restore import output as texts
+from orchestrator.commands.resources.restore.records import Records, Result
+from orchestrator.commands.resources.restore.selection import RestoreSelection
+from orchestrator.commands.resources.restore.steps import FinishParams
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.storage.encryption import decryptor
+from orchestrator.operations import App, RunOutcome
+
+
+@command(
+    "orchestrator resources restore prod -n shop --dry-run",
+    "orchestrator resources restore prod -n shop --rename shop=shop-copy",
+    "orchestrator resources restore last --kind configmaps --existing update",
+    ssh=True,
+    changes=True,
+    exits={
+        PARTIAL: "Some objects could not be restored",
+        20: "The API server would reject some objects; nothing was changed",
+        40: "A stored export is damaged or unreadable",
+    },
+)
+def restore(
+    source: Annotated[
+        str,
+        typer.Argument(
+            metavar="SOURCE", help="An export, a file or directory of manifests, a stored export's name, or `last`."
+        ),
+    ],
+    namespace: Namespaces = None,
+    kind: Kinds = None,
+    exclude: ExcludedKinds = None,
+    everything: Annotated[
+        bool, typer.Option("--all", help="Also restore kube-system, cluster-wide roles, webhooks and aggregated APIs.")
+    ] = False,
+    rename: Annotated[
+        list[str] | None,
+        typer.Option("--rename", metavar="OLD=NEW", help="Restore a namespace under another name. Can be repeated."),
+    ] = None,
+    existing: Annotated[
+        restores.Existing,
+        typer.Option(
+            "--existing", metavar="ACTION", help="What to do with existing objects: skip, update or recreate."
+        ),
+    ] = restores.Existing.SKIP,
+    identity: Identity = None,
+    origin: From = None,
+    *,
+    common: Common,
+) -> None:
+    """Restore the objects from an export into the cluster.
+
+    The API server validates every object before the first one is created. Existing objects are left unchanged unless
+    you pass --existing.
+    """
+    selection = RestoreSelection(split(namespace), split(kind), split(exclude), everything)
+    names = _names(split(rename))
+    app = application(common)
+    with open_export(app, source, origin or (), identity or ()) as path:
+        options = restores.ResourceRestoreOptions(
+            source=path,
+            selection=selection,
+            names=names,
+            existing=existing,
+            decrypt=decryptor(path, identity) if identity else None,
+        )
+        if attended():  # thousands of objects take a while
+            write_stderr("Validating the objects with the API server...\n")
+        prepared = restores.prepare(app, options)
+    for note in prepared.notes:
+        warn(note)
+    summary = texts.summary(prepared.plan, app.cluster_label)
+    outcome = perform.run_plan_or_clean_up(
+        app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None, summary=summary
+    )
+    more, text, code = result(app, outcome) if outcome.run else _result(prepared.results)
+    done = "restored in part" if code else "restored"
+    perform.finish(app, outcome, common.output, done, more=more, text=text, shown="partly restored" if code else "")
+    if code:
+        raise typer.Exit(code)
+
+
+def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
+    """Return what a run adds to its result: as JSON, as text, and the exit code."""
+    del shown  # the exit code counts, too
+    return _result(Records(app.reader, next(outcome.plan.steps_of(FinishParams)).params.plan).results())
+
+
+def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
+    failed = any(result.outcome == "failed" for result in results)
+    return {"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0
+
+
+def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
+    """Return the result of undoing a run, as a word and as text: what remains, and how to delete it."""
+    steps = [p.step for p in outcome.previews]
+    if not steps:
+        return "ended", ""
+    text = f"The run is closed{perform.suffix(app)}. The objects that it restored remain in the cluster."
+    if created := steps[0].params.created:
+        delete = suggest.kubectl("delete namespace", *created)
+        text += f"\nTo delete the namespaces that it created, with everything in them: {delete}"
+    return "ended", text
+
+
+def _names(pairs: tuple[str, ...]) -> dict[str, str]:
+    names: dict[str, str] = {}
+    for pair in pairs:
+        old, _, new = pair.partition("=")
+        if not old or not new:
+            raise BadUsage(
+                f'invalid --rename "{pair}": expected OLD=NEW', remedy="for example, --rename shop=shop-copy"
+            )
+        if names.setdefault(old, new) != new:
+            raise BadUsage(f"--rename: {old} has two new names, {names[old]} and {new}", remedy="use only one of them")
+    return names

@@ -1,0 +1,43 @@
+"""The notes that are shown before a restore begins."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator.commands.resources.restore.records import Records, Result
+from orchestrator.output.text import count
+from orchestrator.text import names
+
+#: The maximum number of objects in a note. `-o json` lists them all.
+_MOST = 20
+
+
+class Notes:
+    """Collects the objects that will not be restored exactly as they were."""
+
+    def __init__(self, records: Records) -> None:
+        self.harmful: dict[str, list[str]] = {}  # the harm that objects would do -> their titles
+        self._others: dict[str, list[str]] = {}
+        self._records = records
+
+    def leave_out(self, title: str, harm: str) -> None:
+        """Count an object that is skipped because it would do harm."""
+        self.harmful.setdefault(harm, []).append(title)
+        self._records.report(Result("", title, "left out", harm))
+
+    def lack(self, title: str, why: str) -> None:
+        """Count an object that is needed, and that neither the export nor the cluster has."""
+        self._records.report(Result("", title, "failed", why))
+
+    def add(self, what: str, title: str) -> None:
+        """List an object under the heading `what`."""
+        self._others.setdefault(what, []).append(title)
+
+    def lines(self) -> Iterator[str]:
+        """Yield a line for each harm, and for each other heading."""
+        for harm, titles in self.harmful.items():
+            kinds = ",".join(dict.fromkeys(title.partition(" ")[0] for title in titles))
+            left_out = f"skipping {count(len(titles), 'object')} {harm}: {names(titles, _MOST)}"
+            yield f"{left_out}; to restore them: --kind {kinds}"
+        for what, titles in self._others.items():
+            yield f"{what}: {names(titles, _MOST)}"

@@ -1,0 +1,34 @@
+"""The plan of `resources restore`: a wave for each group of kinds; and the plan for `undo`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from orchestrator.commands.resources.restore.order import NAMESPACES, WAVES
+from orchestrator.commands.resources.restore.steps import ApplyParams, DiscardParams, FinishParams
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous
+
+KIND = "resources-restore"
+LAST = "owners"
+
+
+def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, created: Sequence[str]) -> Plan:
+    """Restore the objects of one wave after the other.
+
+    `counts` has the number of objects of each wave, and `created` the namespaces that the run creates.
+    """
+    build = PlanBuilder(plan=name)
+    for wave in WAVES:
+        if counts.get(wave):
+            build.add(wave, ApplyParams(objects=counts[wave], existing=existing), None)
+    build.add(LAST, FinishParams(created=tuple(created)), None)
+    return build.plan(KIND, title)
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Delete the copies of the objects on this machine. The objects in the cluster stay."""
+    build = PlanBuilder(of_run=run)
+    finish = next(plan.steps_of(FinishParams)).params
+    begun = any(step.node == NAMESPACES and step.id in previous for step in plan.steps())
+    build.add(LAST, DiscardParams(plan=finish.plan, created=finish.created if begun else ()), None)
+    return build.plan("release", f"undo {run}")

@@ -1,0 +1,243 @@
+"""Steps of a restore: apply the objects of a wave, then set their owners and delete the copies on this machine."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Any
+
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.resources.restore.records import Entry, Records, Result
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiConflict, ApiError
+from orchestrator.kube.objects import ApiObjects, is_refusal
+from orchestrator.output.text import count
+
+MANAGER = "orchestrator-restore"
+#: Objects that are applied at once.
+AT_ONCE = 4
+#: Objects between two checks for an interruption.
+_BATCH = 32
+#: Rejected objects are retried until none has been accepted for this long. Pods may take 30s to be deleted.
+RETRY_S = 60.0
+_PAUSE_S = 1.0
+#: The API server's controllers bind a claim to a volume that is there within seconds.
+_BIND_S = 30.0
+#: The part of the API server's error that repeats the object's name.
+_ABOUT = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "[^"]*" is invalid: ')
+_VALUE = re.compile(r", got .*", re.DOTALL)
+
+
+class ApplyParams(Params, frozen=True):
+    """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
+
+    ACTION = "resources.apply"
+    CONFIRMED = True
+    ON_NODE = False
+
+    objects: int
+    existing: str  # what to do with objects that exist: `skip`, `update` or `recreate`
+
+
+class ApplyObjects:
+    """Apply the objects of a wave, a few at a time. The result of each is stored, so that a resume skips it."""
+
+    params = ApplyParams
+
+    def probe(self, reader: ClusterReader, step: Step[ApplyParams]) -> Facts:
+        records = Records(reader, step.params.plan)
+        done = sum(result.wave == step.node for result in records.results())
+        return {"done": done, "copies": records.has_copies()}
+
+    def decide(self, facts: Facts, step: Step[ApplyParams], previous: Previous) -> Decision:
+        left = step.params.objects - facts["done"]
+        if left <= 0:
+            return Done(f"{count(step.params.objects, 'object')} applied")
+        if not facts["copies"]:
+            return Blocked("the local copies of the objects no longer exist", "start a new restore")
+        return Needed(f"{left} of {count(step.params.objects, 'object')}" if facts["done"] else count(left, "object"))
+
+    def apply(self, writer: ClusterWriter, step: Step[ApplyParams], facts: Facts, run: StepContext) -> None:
+        """Apply what has no result yet. Rejected objects are retried when the others are done."""
+        records, api = Records(writer, step.params.plan), writer.objects()
+        finished = {result.title for result in records.results() if result.wave == step.node}
+        applied = len(finished)
+
+        def restore(entry: Entry) -> None:
+            outcome = restore_object(api, entry, step.params.existing)
+            records.report(Result(step.node, entry.title, outcome))
+
+        def attempt(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ApiError]]:
+            nonlocal applied
+            waiting = iter(entries)
+            while batch := list(islice(waiting, _BATCH)):
+                run.waiting()
+                for outcome in attempt_all(batch, restore, at_once=AT_ONCE):
+                    if isinstance(outcome.error, ApiError) and is_refusal(outcome.error):
+                        yield outcome.item, outcome.error
+                    elif outcome.error:
+                        raise outcome.error
+                    else:
+                        applied += 1
+                run.emit("step.waiting", why=f"{applied} of {count(step.params.objects, 'object')}")
+
+        refused = list(attempt(entry for entry in records.entries(step.node) if entry.title not in finished))
+        deadline = run.clock.now() + RETRY_S
+        while refused and run.clock.now() < deadline:
+            (entry, error), before = refused[0], len(refused)
+            why = f"{entry.title} was rejected: {describe_refusal(error)}"
+            run.emit("gate.waiting", why=f"{count(before, 'object')} left; {why}")
+            run.clock.sleep(_PAUSE_S)
+            refused = list(attempt([entry for entry, _ in refused]))
+            if len(refused) < before:
+                deadline = run.clock.now() + RETRY_S
+        for entry, error in refused:
+            records.report(Result(step.node, entry.title, "failed", describe_refusal(error)))
+
+
+def describe_refusal(err: ApiError) -> str:
+    """Return the API server's message, without a value of the wrong type, which may belong to a Secret."""
+    # Source: `sigs.k8s.io/structured-merge-diff`, typed/validate.go: `expected string, got ...`.
+    return _VALUE.sub("", _ABOUT.sub("", str(err).partition(": ")[2], count=1))
+
+
+def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
+    """Restore one object, and return what was done.
+
+    Raise ApiError if the object is refused, or if something has to happen before it can be applied.
+    """
+    if entry.uid and existing == "recreate":
+        api.remove(entry.path, entry.uid)
+        if (still := api.found(entry.path)) and still["metadata"]["uid"] == entry.uid:
+            raise _not_yet(entry, "it is still being deleted")
+    if entry.released_by:
+        _free_volume(api, entry)
+    exists = bool(entry.uid) and existing == "update"
+    # A write takes the fields from their managers, which could neither change nor remove them without a conflict.
+    managers = entry.managers
+    if exists and not managers:
+        managers = ((api.found(entry.path) or {}).get("metadata") or {}).get("managedFields") or ()
+    api.write(entry.path, entry.manifest, manager=MANAGER, exists=exists)
+    if managers:
+        api.merge(entry.path, {"metadata": {"managedFields": managers}})
+    if entry.manifest["kind"] == "CustomResourceDefinition":
+        # Source: CustomResourceDefinitionStatus: the API server serves the kind once it is `Established`.
+        conditions = ((api.found(entry.path) or {}).get("status") or {}).get("conditions") or ()
+        if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
+            raise _not_yet(entry, "it is not established")
+    return {"update": "updated", "recreate": "recreated"}[existing] if entry.uid else "created"
+
+
+def _free_volume(api: ApiObjects, entry: Entry) -> None:
+    """Make a deleted PVC's volume available to the new PVC."""
+    # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: without a UID, the name counts.
+    volume = api.found(entry.volume)
+    if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.released_by:
+        version = {"resourceVersion": volume["metadata"]["resourceVersion"]}  # refused if somebody else was faster
+        api.merge(entry.volume, {"metadata": version, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}})
+
+
+def _not_yet(entry: Entry, why: str) -> ApiConflict:
+    return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)
+
+
+class _CopiesStep:
+    """Base of the steps that delete the copies of the objects."""
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        return {"copies": Records(reader, step.params.plan).has_copies()}
+
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+        """Done when there are no copies."""
+        if facts["copies"]:
+            return Needed("delete the local copies")
+        return Done("no local copies are left")
+
+
+class FinishParams(Params, frozen=True):
+    """`created`: the namespaces that the run creates."""
+
+    ACTION = "resources.finish"
+    ON_NODE = False
+
+    created: tuple[str, ...] = ()
+
+
+class FinishRestore(_CopiesStep):
+    """Set the owners of the restored objects by name, and delete the copies of all objects."""
+
+    params = FinishParams
+
+    def apply(self, writer: ClusterWriter, step: Step[FinishParams], facts: Facts, run: StepContext) -> None:
+        """Skip owners that are missing: a dangling reference would get the object garbage-collected."""
+        records, api = Records(writer, step.params.plan), writer.objects()
+        results = records.results()
+        made = {result.title for result in results if result.outcome in ("created", "recreated")}
+        finished = {result.title for result in results if result.wave == step.node}
+        claims = []
+        for wave in dict.fromkeys(result.wave for result in results):
+            for entry in records.entries(wave):
+                if entry.title not in made - finished:
+                    continue
+                run.waiting()
+                if entry.owners:
+                    why = _set_owners(api, entry)
+                    records.report(Result(step.node, entry.title, "failed" if why else "owned", why))
+                if entry.volume or entry.pending:
+                    claims.append(entry)
+        for entry in _unbound(api, claims, run):
+            why = entry.pending or f"it was not bound to its volume {entry.volume.rpartition('/')[2]}"
+            records.report(Result(step.node, entry.title, "failed", f"the PVC is Pending: {why}"))
+        records.delete_copies()
+
+
+def _unbound(api: ApiObjects, claims: list[Entry], run: StepContext) -> list[Entry]:
+    """Return the claims that do not get a volume."""
+    deadline = run.clock.now() + _BIND_S
+
+    def is_bound(entry: Entry) -> bool:
+        claim = api.found(entry.path) or {}
+        return bool((claim.get("status") or {}).get("phase") == "Bound")
+
+    while claims := [entry for entry in claims if not is_bound(entry)]:
+        if run.clock.now() >= deadline or all(entry.pending for entry in claims):
+            break
+        run.emit("gate.waiting", why=f"{count(len(claims), 'PVC')} without a volume, such as {claims[0].title}")
+        run.clock.sleep(_PAUSE_S)
+    return claims
+
+
+def _set_owners(api: ApiObjects, entry: Entry) -> str:
+    """Add references to the owners. Return why that is impossible, or ""."""
+    references = []
+    for owner in entry.owners:
+        stored = api.found(owner.path) if owner.path else None
+        if stored is None:
+            return f"its owner {owner.kind} {owner.name} does not exist, so it has no owner reference"
+        reference = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name}
+        references.append({**reference, "uid": stored["metadata"]["uid"], "controller": owner.controller})
+    try:
+        api.merge(entry.path, {"metadata": {"ownerReferences": references}})
+    except ApiError as err:
+        if not is_refusal(err):
+            raise
+        return f"its owner was not set: {describe_refusal(err)}"
+    return ""
+
+
+class DiscardParams(FinishParams, frozen=True):
+    """Like `FinishParams`, for the restore that is being undone."""
+
+    ACTION = "resources.discard"
+
+
+class DiscardCopies(_CopiesStep):
+    """Delete the copies of the objects."""
+
+    params = DiscardParams
+
+    def apply(self, writer: ClusterWriter, step: Step[DiscardParams], facts: Facts, run: StepContext) -> None:
+        Records(writer, step.params.plan).delete_copies()

@@ -1,0 +1,54 @@
+"""`resume`."""
+
+from __future__ import annotations
+
+import typer
+
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.exit_codes import MEANINGS
+from orchestrator.cli.options import Common, Quiet, RunId
+from orchestrator.cli.output import discard, say, show
+from orchestrator.cli.run_selection import resolve_last
+from orchestrator.engine import runs as engine_runs
+from orchestrator.engine.plan import display_title
+from orchestrator.features import load, run_kind
+from orchestrator.text import elapsed
+
+_STOPPED_EXITS = {code: MEANINGS[code] for code in (11, 20, 21, 30, 130)}
+
+
+@command(
+    "orchestrator resume last",
+    "orchestrator resume drain-20261124-0159-7f3a",
+    exits={**_STOPPED_EXITS, 4: "Paused again"},
+)
+def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
+    """Continue a run where it stopped.
+
+    The run keeps its options. Finished steps are skipped, and each remaining step gets its full timeout again. An etcd
+    restore that fails early is undone automatically.
+    """
+    run, state = resolve_last(run, log=discard if quiet else say)
+    shown = not quiet or not common.output.for_people
+    if state == "released":
+        document = {"kind": "RunResult", "run": run, "command": engine_runs.kind_of(run), "outcome": state}
+        if shown:
+            show(common.output, document, f"Run {run} was undone; there is nothing to resume.")
+        return
+    run = engine_runs.resolve(run)
+    kind = run_kind(engine_runs.kind_of(run))
+    app = application(common, quiet=quiet, live=kind.shows_progress)
+    outcome = load(kind.resume)(app, run, app.resume) if kind.resume else app.resume(run)
+    more, details, code = {}, "", 0
+    if kind.result:
+        more, details, code = load(kind.result)(app, outcome, shown=shown)
+    if shown:
+        document = {"kind": "RunResult", "run": outcome.run, "command": outcome.plan.kind, "outcome": "finished"}
+        name = f"{outcome.run} ({display_title(outcome.plan.title)})"
+        line = f"Run {name} had already finished."
+        if app.begun:
+            line = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
+        show(common.output, {**document, **more}, f"{line}\n{details}" if details else line)
+    if code:
+        raise typer.Exit(code)

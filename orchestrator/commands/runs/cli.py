@@ -1,0 +1,87 @@
+"""`runs` and `runs show`."""
+
+from __future__ import annotations
+
+import os
+from enum import StrEnum
+from importlib import import_module
+from typing import Annotated
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli.declare import command
+from orchestrator.cli.options import Output, OutputOption, RunId, Verbose
+from orchestrator.cli.output import show, write
+from orchestrator.cli.run_selection import local_time, resolve_last
+from orchestrator.commands.runs import text
+from orchestrator.engine import runs as engine_runs
+from orchestrator.engine.plan import display_title
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.reports import report, words
+from orchestrator.output.bodies import utc
+from orchestrator.output.text import columns
+from orchestrator.maintenance.reports.formats import render
+
+
+class ReportFormat(StrEnum):
+    """The format of a report."""
+
+    TEXT = "text"
+    JSON = "json"
+    MARKDOWN = "markdown"
+    HTML = "html"
+    JUNIT = "junit"
+
+
+@command("orchestrator runs", "orchestrator runs show last")
+def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
+    """List the runs that were started on this machine, newest first."""
+    if below := context.invoked_subcommand:
+        if not output.for_people:
+            raise BadUsage(
+                f"--output must come after `{below}`", remedy=suggest.orchestrator("runs", below, "RUN", "-o", output)
+            )
+        return
+    listed = engine_runs.listing()
+    rows = ((r.id, words.state(r.state), local_time(r.started), display_title(r.title)) for r in listed)
+    header = ("RUN", "STATE", "STARTED", "WHAT")
+    table = "\n".join(columns(header, rows, optional=("STARTED",), wide=output is Output.WIDE))
+    document = {
+        "kind": "RunList",
+        "runs": [{"id": r.id, "state": r.state, "started": utc(r.started), "title": r.title} for r in listed],
+    }
+    show(output, document, table if listed else _no_runs())
+
+
+def _no_runs() -> str:
+    if os.geteuid() == 0:
+        return "no runs yet"
+    return f"no runs yet\nEach user has their own runs. To list root's: sudo {suggest.orchestrator('runs')}"
+
+
+@command(
+    "orchestrator runs show last",
+    "orchestrator runs show last -v",
+    "orchestrator runs show drain-20261124-0159-7f3a -o html > drain.html",
+    settings=False,
+)
+def show_run(
+    run: RunId,
+    *,
+    output: Annotated[
+        ReportFormat, typer.Option("--output", "-o", metavar="FORMAT", help="text, json, markdown, html or junit.")
+    ] = ReportFormat.TEXT,
+    verbose: Verbose = False,
+) -> None:
+    """Show what a run did: its steps, what they waited for, and why it failed.
+
+    With -v, the text also lists every wait, and each command that ran on a host with its output, such as kubeadm's.
+    """
+    found = report.load(engine_runs.resolve(resolve_last(run)[0]))
+    if output is ReportFormat.JSON:
+        show(Output.JSON, {"kind": "RunReport", "run": found}, "")
+    elif output is ReportFormat.TEXT:
+        show(Output.TABLE, {}, text.render(found, verbose=verbose))
+    else:
+        write(render(found, output))

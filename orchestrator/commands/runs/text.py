@@ -1,0 +1,65 @@
+"""A report for the terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator.engine.plan import display_title
+from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports.schema import RunDetails, RunNode
+from orchestrator.output.text import columns, count
+
+#: How many of the last lines of a failed command's output are shown.
+LINES = 15
+
+
+def render(run: RunDetails, *, verbose: bool = False) -> str:
+    """Return the report as text. `verbose` lists every wait, and every command with its output."""
+    return "\n".join(_lines(run, verbose=verbose)) + "\n"
+
+
+def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
+    yield display_title(run.title)
+    yield from (f"  {label:<11} {value}" for label, value in words.facts(run))
+    if run.error:
+        yield from ("", *f"error: {run.error}".splitlines())
+    yield from (f"{label}: {line}" for label, line in words.remedies(run))
+    for ran in words.failed_commands(run):
+        yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_outcome(ran)}")
+        yield from (f"  {line}" for line in ran.output.splitlines()[-LINES:])
+    if run.availability:
+        rows, more = words.shortages(run.availability)
+        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, wide=True), *([more] if more else []))
+    for node in run.nodes:
+        yield from ("", *_node(run, node, verbose=verbose))
+    yield from _commands(run, verbose=verbose)
+    for below in run.runs:
+        yield from ("", *_lines(below, verbose=verbose))
+
+
+def _commands(run: RunDetails, *, verbose: bool) -> Iterator[str]:
+    if verbose:
+        for ran in run.commands:
+            yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_outcome(ran)}")
+            yield from (f"  {line}" for line in ran.output.splitlines())
+    elif run.commands:
+        yield from ("", f"{count(len(run.commands), 'command')} ran on hosts; -v shows them with their output")
+
+
+def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
+    known = words.versions(node)
+    yield f"{node.name}: {known}" if known else node.name
+    rows = [
+        (*words.step_times(run, step), step.state, words.step_name(step) + (f": {step.result}" if step.result else ""))
+        for step in node.steps
+    ]
+    _, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, wide=True)
+    for step, line in zip(node.steps, lines, strict=True):
+        yield f"  {line}"
+        waits = map(words.wait, step.waits) if verbose else words.wait_summary(step.waits)
+        yield from (f"    {wait}" for wait in waits)
+        if step.error not in run.error:
+            yield from (f"    {line}" for line in step.error.splitlines())
+    if node.packages:
+        yield f"  {count(len(node.packages), 'package')}"
+        yield from (f"    {line}" for line in words.packages(node))

@@ -1,0 +1,284 @@
+"""`schedule install`, `schedule manifest`, `schedule show` and `schedule remove`."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated
+from zoneinfo import ZoneInfo, available_timezones
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.cli import playbooks
+from orchestrator.cli.command_line import find_command, option_names
+from orchestrator.cli.declare import command, named_settings
+from orchestrator.cli.metrics_file import MetricsFile, check_output_file
+from orchestrator.cli.options import Context, DryRunChoice, Kubeconfig
+from orchestrator.cli.output import say, write
+from orchestrator.commands.schedule.cron import Cron
+from orchestrator.commands.schedule.job import EXAMPLE, WAIT, Job, weekly
+from orchestrator.commands.schedule.manifest import SSH_SECRET, PodJob, manifests
+from orchestrator.commands.schedule.systemd import Systemd
+from orchestrator.engine.window import Window
+from orchestrator.errors import BadUsage, OrchestratorError, Refused
+from orchestrator.kube import kubeconfig as kubeconfigs
+from orchestrator.operations import WORK_NEEDED
+from orchestrator.output.manifests import all_as_yaml
+from orchestrator.output.text import columns
+from orchestrator.yaml_file import read_text
+
+Scheduler = Systemd | Cron
+#: Variables that a login session has and a service lacks. They locate programs, settings and runs.
+_LOGIN_VARIABLES = ("HOME", "PATH", "TZ", "XDG_CONFIG_HOME", "XDG_STATE_HOME")
+
+
+class Width(StrEnum):
+    """The output formats of `schedule show`."""
+
+    TABLE = "table"
+    WIDE = "wide"
+
+
+Playbook = Annotated[
+    str,
+    typer.Argument(
+        metavar="PLAYBOOK",
+        help="A file, or the name of a built-in playbook.",
+        autocompletion=playbooks.complete_playbooks,
+    ),
+]
+Variables = Annotated[
+    list[str] | None, typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a variable. Can be repeated.")
+]
+
+
+@command(
+    f"orchestrator schedule install nightly-etcd-backup --at '{EXAMPLE}'",
+    "orchestrator schedule install ./night.yaml --at 'sat,sun 22:30' --dry-run",
+    exits={3: "--dry-run printed the files", 11: "systemctl or crontab failed", 20: "Refused by a safety check"},
+)
+def install(
+    ctx: typer.Context,
+    playbook: Playbook,
+    at: Annotated[
+        str,
+        typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}', 'sat,sun 22:30', or OnCalendar syntax."),
+    ],
+    values: Variables = None,
+    metrics_file: MetricsFile = None,
+    dry_run: Annotated[
+        DryRunChoice,
+        typer.Option("--dry-run", metavar="[=client]", show_default=False, help="Only print what would be written."),
+    ] = DryRunChoice.NONE,
+    kubeconfig: Kubeconfig = None,
+    context: Context = None,
+) -> None:
+    """Run a playbook on a schedule, without confirmation.
+
+    This installs a systemd timer: a system timer for root, otherwise a user timer. Without systemd, it adds a line to
+    your crontab. An existing schedule for the same playbook is replaced.
+    """
+    path = playbooks.playbook_path(playbook)
+    known, _ = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
+    choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
+    playbooks.check_cluster(choice, known, path)
+    if metrics_file:
+        check_output_file(metrics_file)
+    name = playbook if path == playbooks.shipped().get(playbook) else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
+    flags = [
+        *([f"--context={choice.context}"] if choice.context else []),
+        *(f"--var={text}" for text in values or ()),
+        *([f"--metrics-file={metrics_file.absolute()}"] if metrics_file else []),
+    ]
+    environment = {variable: os.environ[variable] for variable in _LOGIN_VARIABLES if variable in os.environ}
+    if choice.files:
+        environment["KUBECONFIG"] = os.pathsep.join(str(file.absolute()) for file in choice.files)
+    if settings := named_settings(ctx):
+        environment["ORCHESTRATOR_CONFIG"] = str(settings.absolute())
+    refuse_cache(Path(sys.prefix))
+    # -P: a directory `orchestrator` in the working directory is not the program.
+    argv = (sys.executable, "-P", "-m", "orchestrator", "play", name, *flags, WAIT, "--yes", "--quiet")
+    job = Job(name, at, argv, str(Path.cwd()), environment)
+    schedulers = _schedulers()
+    scheduler = next((scheduler for scheduler in schedulers if scheduler.available()), None)
+    if scheduler is None:
+        raise Refused(
+            "neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo"
+        )
+    files = scheduler.files(job)
+    text = "\n".join(f"# {place}\n{content}" for place, content in files.items())
+    if dry_run is not DryRunChoice.NONE:
+        write(text)
+        raise typer.Exit(WORK_NEEDED)
+    replace_schedule(job, scheduler, [other for other in schedulers if other is not scheduler])
+    write("".join(f"wrote {place}\n" for place in files))
+    for schedule in scheduler.scheduled():
+        if schedule.playbook == name:
+            write(f"next: {schedule.next}\n")
+    if hint := scheduler.hint():
+        say(hint)
+    if isinstance(scheduler, Systemd) and (times := weekly(at)):  # cron catches up on a skipped time
+        _warn_if_skipped(times)
+
+
+@command(
+    f"orchestrator schedule manifest night.yaml --at '{EXAMPLE}' --image IMAGE",
+    "orchestrator schedule manifest etcd.yaml --at 03:00 --image IMAGE --secret s3",
+    exits={12: "The kubeconfig cannot be read", 20: "The playbook could evict its own pod, or is for another cluster"},
+)
+def manifest(
+    ctx: typer.Context,
+    playbook: Playbook,
+    at: Annotated[str, typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}' or 'sat,sun 22:30'.")],
+    image: Annotated[str, typer.Option("--image", metavar="IMAGE", help="The image that `make image` builds.")],
+    time_zone: Annotated[
+        str, typer.Option("--time-zone", metavar="ZONE", help="Time zone of --at, such as Europe/Berlin.")
+    ] = "UTC",
+    namespace: Annotated[
+        str, typer.Option("--namespace", "-n", metavar="NAMESPACE", help="Namespace of the CronJob.")
+    ] = "orchestrator",
+    secret: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--secret", metavar="NAME", help="A Secret with environment variables for the pod. Can be repeated."
+        ),
+    ] = None,
+    storage_class: Annotated[
+        str,
+        typer.Option(
+            "--storage-class", metavar="NAME", help="StorageClass of the PVC.", show_default="the default class"
+        ),
+    ] = "",
+    values: Variables = None,
+    kubeconfig: Kubeconfig = None,
+    context: Context = None,
+) -> None:
+    """Print a CronJob that runs a playbook in the cluster, with the permissions that the playbook needs.
+
+    Nothing is sent to the cluster: pipe the output to `kubectl apply -f -`.
+    """
+    path = playbooks.playbook_path(playbook)
+    known, commands = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
+    choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
+    playbooks.check_cluster(choice, known, path)
+    times = weekly(at)
+    if times is None:
+        raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'")
+    if time_zone not in available_timezones():
+        raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
+    settings, root = named_settings(ctx), ctx.find_root().command
+    job = PodJob(
+        playbook=path.name,
+        text=read_text(path, kind="playbook", remedy=""),
+        commands=tuple(commands.values()),
+        variables=tuple(values or ()),
+        times=times,
+        time_zone=time_zone,
+        image=image,
+        namespace=namespace,
+        # In the pod, the API server has a different address.
+        cluster=(choice.context or choice.cluster, known.cluster if "://" in known.cluster else choice.cluster),
+        reaches_hosts=any("--ssh" in option_names(find_command(root, words)[0]) for words in commands.values()),
+        secrets=tuple(secret or ()),
+        settings=read_text(settings, kind="settings file", remedy="") if settings else "",
+        storage_class=storage_class,
+    )
+    write(all_as_yaml(manifests(job)))
+    _warn_if_skipped(replace(times, zone=ZoneInfo(time_zone)))
+    if not storage_class:
+        say(f"The PVC needs a default StorageClass (`{suggest.kubectl('get storageclass')}`), or pass --storage-class.")
+    if job.reaches_hosts:
+        say(f"Create the Secret {SSH_SECRET} for SSH access to the nodes: {suggest.orchestrator('help playbooks')}")
+
+
+@command("orchestrator schedule show", "orchestrator schedule show -o wide", settings=False)
+def show(
+    output: Annotated[
+        Width, typer.Option("--output", "-o", metavar="FORMAT", help="table, or wide (all columns).")
+    ] = Width.TABLE,
+) -> None:
+    """List the scheduled playbooks with their next run and last result.
+
+    Root's timers are listed for every user.
+    """
+    listed = [schedule for scheduler in visible_to(os.geteuid()) for schedule in scheduler.scheduled()]
+    rows = ((each.playbook, each.at, each.next, each.last or "?", each.place) for each in listed)
+    table = columns(("PLAYBOOK", "AT", "NEXT", "LAST", "IN"), rows, optional=("IN", "AT"), wide=output is Width.WIDE)
+    write("\n".join(table) + "\n" if listed else "no schedules yet\n")
+
+
+@command(
+    "orchestrator schedule remove nightly-etcd-backup",
+    "orchestrator schedule remove ./night.yaml",
+    settings=False,
+    exits={11: "systemctl or crontab failed"},
+)
+def remove(playbook: Playbook) -> None:
+    """Remove a playbook's schedule. Other timers and crontab lines are not changed."""
+    names = {playbook, os.path.abspath(playbook)}  # noqa: PTH100  as above
+    known = {schedule.playbook for scheduler in _schedulers() for schedule in scheduler.scheduled()}
+    if not names & known:
+        names = {name for name in known if Path(name).stem == playbook}
+        if len(names) > 1:
+            raise BadUsage(f"{playbook} matches {' and '.join(sorted(names))}", remedy="pass one of these paths")
+    removed = _remove(_schedulers(), *names)
+    if not removed:
+        raise BadUsage(
+            f"{playbook} is not scheduled", remedy=f"to list schedules: {suggest.orchestrator('schedule show')}"
+        )
+    write("".join(f"{line}\n" for line in removed))
+
+
+def refuse_cache(program: Path) -> None:
+    """Refuse to schedule a program in a cache directory, as `uvx` uses. Source: bford.info/cachedir."""
+    for directory in program.parents:
+        if (directory / "CACHEDIR.TAG").exists():
+            raise Refused(
+                f"this program runs from the cache {directory}; cleaning the cache would break the schedule",
+                remedy="install it with `uv tool install .` in a clone of the project, then try again",
+            )
+
+
+def _warn_if_skipped(times: Window) -> None:
+    """Warn if daylight saving time skips this time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
+    if instead := times.next_skipped(time.time()):
+        say(
+            f"warning: daylight saving time skips {times.opens:%H:%M} on {instead:%a %Y-%m-%d}, so nothing runs that "
+            f"day; use {instead:%H:%M} instead"
+        )
+
+
+def visible_to(user: int) -> tuple[Scheduler, ...]:
+    """Return the schedulers that a user can see, including root's timers: people rarely check those as root."""
+    return (Systemd.of_system(), *_schedulers()) if user else _schedulers()
+
+
+def _schedulers() -> tuple[Systemd, Cron]:
+    return Systemd.of_this_user(), Cron(time.time)
+
+
+def replace_schedule(job: Job, scheduler: Scheduler, others: Sequence[Scheduler]) -> None:
+    """Install a schedule, then remove those of the same playbook elsewhere. If that fails, the old ones stay."""
+    scheduler.install(job)
+    try:
+        _remove(others, job.playbook)
+    except OrchestratorError:
+        _remove([scheduler], job.playbook)
+        raise
+
+
+def _remove(schedulers: Sequence[Scheduler], *names: str) -> list[str]:
+    """Remove the schedules of a playbook. Return what was deleted."""
+    return [
+        line
+        for scheduler in schedulers
+        for schedule in scheduler.scheduled()
+        if schedule.playbook in names
+        for line in scheduler.remove(schedule)
+    ]

@@ -1,0 +1,128 @@
+"""Schedules as lines in this user's crontab."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import tzinfo
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, weekly
+from orchestrator.commands.schedule.programs import check, run
+from orchestrator.engine.window import DAYS, Window
+from orchestrator.errors import BadUsage, Refused
+
+#: The end of each of our lines; the shell treats it as a comment.
+_MARK = " # scheduled by orchestrator: "
+_OURS = re.compile(rf"(\d+) (\d+) \* \* (\S+) .*{_MARK}(.+)")
+#: What `crontab -l` prints if there is no crontab: on Debian and Red Hat, and with BusyBox.
+_NONE = re.compile(r"no crontab for|No such file or directory")
+
+
+#: Source: crontab(5) of cronie, the cron of Fedora, Red Hat and Arch: the zone of all lines below. Others ignore it.
+_ZONE = re.compile(r"\s*CRON_TZ\s*=\s*[\"']?([^\"'\s]*)[\"']?\s*")
+#: Debian's cron rejects longer commands: "command too long".
+_MOST_BYTES = 998
+
+
+class Cron:
+    """The crontab of this user."""
+
+    def __init__(self, wall: Callable[[], float]) -> None:
+        self._wall = wall
+
+    def available(self) -> bool:
+        """Return whether there is a program `crontab` that this user may use."""
+        return self._read() is not None
+
+    def files(self, job: Job) -> dict[str, str]:
+        """Return the line of a schedule."""
+        times = weekly(job.at)
+        if times is None:
+            raise BadUsage(
+                f'invalid --at "{job.at}": systemd is not running here, and cron needs days and a time',
+                remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'",
+            )
+        variables = [f"{name}={value}" for name, value in job.environment.items()]
+        command = f"cd {shlex.quote(job.directory)} && {shlex.join(['env', *variables, *job.argv])}"
+        command = command.replace("%", r"\%") + _end(job.playbook)
+        if len(os.fsencode(command)) > _MOST_BYTES:
+            path = os.pathsep.join(["/usr/local/bin", "/usr/bin", "/bin", str(Path(job.argv[0]).parent)])
+            raise BadUsage(
+                f"the crontab line would be {len(os.fsencode(command))} bytes long, but cron allows {_MOST_BYTES}",
+                remedy=f"the line includes PATH; shorten it with `export PATH={shlex.quote(path)}`, then try again",
+            )
+        return {"crontab": f"{cron_times(times)} {command}"}
+
+    def install(self, job: Job) -> None:
+        """Write the line of a schedule into the crontab, replacing any older one for the same playbook."""
+        lines = [line for line in self._lines() if not line.endswith(_end(job.playbook))]
+        # The line uses the machine's time zone, so it goes above any CRON_TZ setting.
+        at = next((place for place, line in enumerate(lines) if _ZONE.fullmatch(line.rstrip("\n"))), len(lines))
+        check("crontab", "-", stdin="".join([*lines[:at], *self.files(job).values(), *lines[at:]]))
+
+    def scheduled(self) -> tuple[Scheduled, ...]:
+        """Return the schedules that are installed."""
+        found, zone = [], _zone("")
+        for line in (self._read() or "").split("\n"):
+            if other := _ZONE.fullmatch(line):
+                zone = _zone(other[1])
+            if ours := _OURS.fullmatch(line):
+                minute, hour, numbers, playbook = ours.groups()
+                days = sorted((int(day) - 1) % 7 for day in numbers.split(",") if day != "*")
+                at = f"{','.join(DAYS[day] for day in days) or 'daily'} {int(hour):02}:{int(minute):02}"
+                times = replace(local, zone=zone) if (local := weekly(at)) else None
+                then = f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}" if times else ""
+                found.append(Scheduled(playbook.replace(r"\%", "%"), at, then, "", "crontab"))
+        return tuple(found)
+
+    def remove(self, schedule: Scheduled) -> tuple[str, ...]:
+        """Delete the line of a schedule. Return what was deleted."""
+        end = _end(schedule.playbook)
+        lines = self._lines()
+        check("crontab", "-", stdin="".join(line for line in lines if not line.endswith(end)))
+        return tuple(f"deleted from the crontab: {line.rstrip()}" for line in lines if line.endswith(end))
+
+    def hint(self) -> str:
+        """Return what else is needed for the lines to run, or ""."""
+        return ""
+
+    def _lines(self) -> list[str]:
+        """Return all lines with their line endings. No part of the crontab may be lost."""
+        text = self._read()
+        if text is None:
+            raise Refused("cannot read the crontab; nothing was changed", remedy="to see why, run `crontab -l`")
+        return [f"{line}\n" for line in text.removesuffix("\n").split("\n")] if text else []
+
+    def _read(self) -> str | None:
+        """Return the crontab; "" if there is none yet, and None if it cannot be read."""
+        listed = run("crontab", "-l")
+        if listed.returncode and not _NONE.search(listed.stderr):
+            return None
+        return "" if listed.returncode else listed.stdout
+
+
+def _zone(name: str) -> tzinfo | None:
+    """Return a zone by its name; without a name, the machine's zone, whatever `TZ` says in this login."""
+    try:
+        if name:
+            return ZoneInfo(name)
+        with open("/etc/localtime", "rb") as file:  # noqa: PTH123  as in the documentation of zoneinfo
+            return ZoneInfo.from_file(file)
+    except (KeyError, ValueError, OSError):
+        return None
+
+
+def cron_times(times: Window) -> str:
+    """Return the beginning of a window as the five fields of cron. Source: crontab(5): Sunday is 0."""
+    days = ",".join(str(day) for day in sorted((day + 1) % 7 for day in times.days))
+    return f"{times.opens.minute} {times.opens.hour} * * {days if len(times.days) < len(DAYS) else '*'}"
+
+
+def _end(playbook: str) -> str:
+    """Return the end of a playbook's line. Source: crontab(5): `%` ends the command unless it is escaped."""
+    return f"{_MARK}{playbook}\n".replace("%", r"\%")

@@ -1,0 +1,267 @@
+"""Schedules inside the cluster: a CronJob, and what its pods need."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import PurePath
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.commands.schedule.cron import cron_times
+from orchestrator.commands.schedule.job import WAIT
+from orchestrator.engine.window import Window
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube import permissions
+from orchestrator.kube.kubeconfig import SERVICE_ACCOUNT
+from orchestrator.output.manifests import as_yaml
+
+#: The Secret with `id_ed25519`, `known_hosts` and `config`, as in `~/.ssh`.
+SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secret
+#: The user of the image; see the Dockerfile in this directory.
+USER = 10001
+_FILES = "/etc/orchestrator"
+_STATE = "/var/lib"
+#: Where the built-in playbooks put backups by default.
+_BACKUPS = "/var/backups"
+#: Source: Kubernetes, "Object Names and IDs": RFC 1123 labels and subdomains.
+_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+_NAME = re.compile(rf"{_LABEL.pattern}(\.{_LABEL.pattern})*")
+_IMAGE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._:/@-]*")
+#: Source: Kubernetes `validation/cronjob.go`: a Job's name is that of its CronJob with 11 more characters, at most 63.
+_LONGEST_NAME = 52
+#: After this time the Job fails. Otherwise a pod that can never start would silently block all later Jobs.
+_LONGEST_S = 12 * 3600
+#: Commands that would kill their own pod: they drain every node, or replace the objects of the cluster.
+_KILL_THEIR_POD: Mapping[tuple[str, ...], str] = {
+    ("upgrade", "apply"): "drains every node, including the one that its pod runs on",
+    ("os-upgrade",): "drains and reboots nodes, including the one that its pod runs on",
+    ("reboot",): "reboots nodes, including the one that its pod runs on",
+    ("upgrade", "rollback"): "drains the node that its pod may run on",
+    ("etcd", "restore"): "replaces all objects in the cluster, including its own pod",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class PodJob:
+    """A playbook to run as a CronJob."""
+
+    playbook: str  # the name of its file, without a directory
+    text: str  # the contents of the file
+    commands: tuple[tuple[str, ...], ...]  # the command line of each step
+    variables: tuple[str, ...]  # `NAME=VALUE`, as for `--var`
+    times: Window  # the days, and the time at which the playbook starts
+    time_zone: str  # the zone of that time
+    image: str  # the container image
+    namespace: str  # the namespace of the CronJob
+    cluster: tuple[str, str]  # the names of the context and of the cluster in the kubeconfig
+    reaches_hosts: bool  # its commands connect to nodes by SSH
+    secrets: tuple[str, ...] = ()  # Secrets whose keys become environment variables
+    settings: str = ""  # the contents of the settings file; "" without one
+    storage_class: str = ""  # for the PVC; "" for the cluster's default
+
+    def __post_init__(self) -> None:
+        """Refuse names that the API server would refuse."""
+        if not _IMAGE.fullmatch(self.image):
+            remedy = "use an image reference, such as registry.example.com/orchestrator:1.0"
+            raise BadUsage(f'invalid --image "{self.image}"', remedy=remedy)
+        if not _LABEL.fullmatch(self.namespace):
+            remedy = "use up to 63 lower-case letters, digits and dashes"
+            raise BadUsage(f'invalid --namespace "{self.namespace}"', remedy=remedy)
+        if not all(map(_NAME.fullmatch, self.secrets)):  # not repeated here: it may be a secret
+            remedy = f"to list the Secrets: {suggest.kubectl('get secrets -n', self.namespace)}"
+            raise BadUsage("--secret expects the name of a Secret, not its value", remedy=remedy)
+
+    @property
+    def name(self) -> str:
+        """The name of the objects. Source: Kubernetes, "Object Names and IDs": lower-case letters, digits and `-`."""
+        stem = re.sub(r"[^a-z0-9]+", "-", PurePath(self.playbook).stem.lower())
+        return stem[:_LONGEST_NAME].strip("-") or "playbook"
+
+
+def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
+    """Return the objects of a schedule, in the order in which they are created.
+
+    The namespace is not among them: `kubectl delete -f` would delete everything in it.
+    """
+    drained = _drained_nodes(job.commands)
+    named = {"name": job.name, "namespace": job.namespace}
+    return (
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": named},
+        *_roles(job),
+        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": named, "data": _files(job)},
+        {
+            "apiVersion": "v1",
+            "kind": "PersistentVolumeClaim",
+            "metadata": named,
+            "spec": {
+                "accessModes": ["ReadWriteOnce"],
+                "resources": {"requests": {"storage": "10Gi"}},
+                **({"storageClassName": job.storage_class} if job.storage_class else {}),
+            },
+        },
+        {
+            "apiVersion": "batch/v1",
+            "kind": "CronJob",
+            "metadata": named,
+            "spec": {
+                "schedule": cron_times(job.times),
+                "timeZone": job.time_zone,
+                "concurrencyPolicy": "Forbid",
+                "startingDeadlineSeconds": 3600,
+                "jobTemplate": {
+                    "spec": {
+                        "backoffLimit": 0,
+                        "activeDeadlineSeconds": _LONGEST_S,
+                        "template": {"spec": _pod(job, drained)},
+                    }
+                },
+            },
+        },
+    )
+
+
+def _drained_nodes(commands: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
+    """Return the nodes that the playbook drains. Its pod may run on none of them."""
+    remedy = f"schedule it on a machine outside the cluster: {suggest.orchestrator('schedule install --help')}"
+    drained: list[str] = []
+    for words in commands:
+        for command, why in _KILL_THEIR_POD.items():
+            if words[: len(command)] == command:
+                raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {why}", remedy=remedy)
+        if words[0] == "drain":
+            if any(word == "--all" or word.startswith("--selector") for word in words):
+                raise Refused(
+                    "`drain` with --all or a selector could evict its own pod", remedy=f"name the nodes, or {remedy}"
+                )
+            drained += [re.sub(r"^nodes?/", "", name) for name in words[1:] if not name.startswith("--")]
+    return tuple(dict.fromkeys(drained))
+
+
+def _roles(job: PodJob) -> Iterator[dict[str, Any]]:
+    """Yield a role for each scope in which the playbook needs permissions, and its binding to the ServiceAccount."""
+    wanted = permissions.of_playbook(job.commands)
+    # The namespace is part of the name: the same playbook may run in two of them.
+    name = f"orchestrator:{job.namespace}:{job.name}"
+    for namespace in sorted({rule.namespace for rule in wanted}):
+        kind = "Role" if namespace else "ClusterRole"
+        metadata = {"name": name, **({"namespace": namespace} if namespace else {})}
+        api = "rbac.authorization.k8s.io"
+        rules = permissions.policy_rules(rule for rule in wanted if rule.namespace == namespace)
+        yield {"apiVersion": f"{api}/v1", "kind": kind, "metadata": metadata, "rules": rules}
+        yield {
+            "apiVersion": f"{api}/v1",
+            "kind": f"{kind}Binding",
+            "metadata": metadata,
+            "roleRef": {"apiGroup": api, "kind": kind, "name": name},
+            "subjects": [{"kind": "ServiceAccount", "name": job.name, "namespace": job.namespace}],
+        }
+
+
+def _files(job: PodJob) -> dict[str, str]:
+    """Return the playbook, the settings, and a kubeconfig, in which the cluster has the name that it has here."""
+    context, cluster = job.cluster
+    kubeconfig = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": context,
+        "contexts": [{"name": context, "context": {"cluster": cluster, "user": job.name}}],
+        "clusters": [
+            {
+                "name": cluster,
+                "cluster": {
+                    "server": "https://kubernetes.default.svc",
+                    "certificate-authority": str(SERVICE_ACCOUNT / "ca.crt"),
+                },
+            }
+        ],
+        "users": [{"name": job.name, "user": {"tokenFile": str(SERVICE_ACCOUNT / "token")}}],
+    }
+    settings = {"settings": job.settings} if job.settings else {}
+    return {f"{job.name}.yaml": job.text, "kubeconfig": as_yaml(kubeconfig), **settings}
+
+
+def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
+    # Source: Kubernetes, "Define a Command and Arguments": `$(NAME)` is a variable, and `$$` stands for `$`.
+    variables = [f"--var={text}".replace("$", "$$") for text in job.variables]
+    mounts, volumes = _volumes(job)
+    return {
+        "serviceAccountName": job.name,
+        "restartPolicy": "Never",
+        # A run that is told to stop finishes what must not be interrupted.
+        "terminationGracePeriodSeconds": 600,
+        "securityContext": {
+            "runAsNonRoot": True,
+            "runAsUser": USER,
+            "runAsGroup": USER,
+            "fsGroup": USER,
+            "seccompProfile": {"type": "RuntimeDefault"},
+        },
+        **(_elsewhere(drained) if drained else {}),
+        "containers": [
+            {
+                "name": "orchestrator",
+                "image": job.image,
+                "args": ["play", f"{_FILES}/{job.name}.yaml", *variables, WAIT, "--yes"],
+                "env": [{"name": name, "value": value} for name, value in _environment(job).items()],
+                **(
+                    {"envFrom": [{"secretRef": {"name": n, "optional": True}} for n in job.secrets]}
+                    if job.secrets
+                    else {}
+                ),
+                "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
+                "securityContext": {
+                    "allowPrivilegeEscalation": False,
+                    "readOnlyRootFilesystem": True,
+                    "capabilities": {"drop": ["ALL"]},
+                },
+                "volumeMounts": mounts,
+            }
+        ],
+        "volumes": volumes,
+    }
+
+
+def _volumes(job: PodJob) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
+    """Return where the container has its volumes, and the volumes."""
+    mounts: list[dict[str, Any]] = [
+        {"name": "files", "mountPath": _FILES, "readOnly": True},
+        {"name": "runs", "mountPath": f"{_STATE}/orchestrator", "subPath": "runs"},
+        {"name": "runs", "mountPath": _BACKUPS, "subPath": "backups"},
+        {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108  the pod's own
+    ]
+    volumes: list[dict[str, Any]] = [
+        {"name": "files", "configMap": {"name": job.name}},
+        {"name": "runs", "persistentVolumeClaim": {"claimName": job.name}},
+        {"name": "tmp", "emptyDir": {}},
+    ]
+    if job.reaches_hosts:
+        mounts.append({"name": "ssh", "mountPath": "/home/orchestrator/.ssh", "readOnly": True})
+        # Without its Secret, a pod would wait forever. So it starts, and the error is in its log.
+        secret = {"secretName": SSH_SECRET, "defaultMode": 0o440, "optional": True}
+        volumes.append({"name": "ssh", "secret": secret})
+    return mounts, volumes
+
+
+def _environment(job: PodJob) -> dict[str, str]:
+    """Return the variables of the container. Each pod has a new host name, so the owner of its runs is the CronJob."""
+    return {
+        "KUBECONFIG": f"{_FILES}/kubeconfig",
+        "XDG_STATE_HOME": _STATE,
+        "TZ": job.time_zone,  # for a playbook's window
+        "ORCHESTRATOR_OWNER": f"{job.namespace}/{job.name}",
+        "ORCHESTRATOR_SSH": "true",
+        **({"ORCHESTRATOR_CONFIG": f"{_FILES}/settings"} if job.settings else {}),
+    }
+
+
+def _elsewhere(nodes: Sequence[str]) -> dict[str, Any]:
+    """Keep the pod off these nodes. If they are all workers, it runs on a control plane node."""
+    # Source: Kubernetes API, NodeSelectorTerm: `matchFields` accepts one value each.
+    fields = [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in nodes]
+    terms = {"nodeSelectorTerms": [{"matchFields": fields}]}
+    return {
+        "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}},
+        "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}],
+    }

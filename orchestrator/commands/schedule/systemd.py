@@ -1,0 +1,231 @@
+"""Schedules as systemd timers, for the system or for a user."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from orchestrator import suggest
+from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, weekly
+from orchestrator.commands.schedule.programs import check, run
+from orchestrator.engine.window import DAYS, Window
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.paths import replace_file, user_directory
+from orchestrator.suggest import ORCHESTRATOR
+
+_PREFIX = "orchestrator-schedule-"
+#: The first line of each file. Files without it are not ours, so never change it.
+_MARK = f"# Written by `{ORCHESTRATOR} schedule install`. `{ORCHESTRATOR} schedule remove` deletes it.\n"
+#: The playbook follows. It identifies the playbook of an installed unit, so never change it either.
+_DESCRIPTION = f"{ORCHESTRATOR} play "
+_SERVICE = """\
+[Unit]
+Description={description}
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=oneshot
+WorkingDirectory={directory}
+{environment}
+ExecStart={command}
+# Only the playbook gets the stop signal. It passes it on to the running command.
+KillMode=mixed
+# Long enough for any step that must not be interrupted to finish.
+TimeoutStopSec=10min
+# Paused, for example by the end of a maintenance window.
+SuccessExitStatus=4
+"""
+_TIMER = """\
+[Unit]
+Description={description}
+
+[Timer]
+OnCalendar={calendar}
+Persistent=true
+RandomizedDelaySec=5min
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+class Systemd:
+    """The timers of one service manager: this `user`'s, or the system's."""
+
+    def __init__(self, directory: Path, *, user: bool) -> None:
+        self._directory = directory
+        self._user = user
+        self._systemctl = ("systemctl", "--user") if user else ("systemctl",)
+
+    @classmethod
+    def of_system(cls) -> Systemd:
+        """Return the service manager of the system, whose timers are root's. Everybody may read them."""
+        return cls(Path("/etc/systemd/system"), user=False)
+
+    @classmethod
+    def of_this_user(cls) -> Systemd:
+        """Return the service manager of the system for root, else that of the user. Source: systemd.unit(5)."""
+        if os.geteuid() == 0:
+            return cls.of_system()
+        return cls(user_directory("XDG_CONFIG_HOME", ".config").parent / "systemd" / "user", user=True)
+
+    def available(self) -> bool:
+        """Return whether the service manager responds."""
+        return run(*self._systemctl, "show", "--property=Version").returncode == 0
+
+    def files(self, job: Job) -> dict[str, str]:
+        """Return the files of a schedule by their paths."""
+        stem = self._directory / (_PREFIX + re.sub(r"[^A-Za-z0-9_.-]", "-", Path(job.playbook).stem))
+        service, timer = Path(f"{stem}.service"), Path(f"{stem}.timer")
+        for path in (service, timer):
+            if path.exists() and _value(path, "Description") != _DESCRIPTION + job.playbook:
+                raise Refused(
+                    f"{path} already exists, and is not for {job.playbook}",
+                    remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
+                )
+        description = _plain(_DESCRIPTION + job.playbook)
+        variables = (f"Environment={_quoted(f'{name}={value}')}" for name, value in job.environment.items())
+        # Source: systemd.service(5), "Command lines": `$` begins a variable in arguments, not in the program's path.
+        argv = (job.argv[0], *(word.replace("$", "$$") for word in job.argv[1:]))
+        text = _SERVICE.format(
+            description=description,
+            directory=_plain(job.directory),
+            environment="\n".join(variables),
+            command=" ".join(map(_quoted, argv)),
+        )
+        return {
+            str(service): _MARK + text,
+            str(timer): _MARK + _TIMER.format(description=description, calendar=_plain(_calendar(job.at))),
+        }
+
+    def install(self, job: Job) -> None:
+        """Write the files of a schedule, and start its timer. If that fails, an older schedule stays."""
+        files = {Path(path): text.encode() for path, text in self.files(job).items()}
+        before = {path: path.read_bytes() if path.exists() else None for path in files}
+        _, timer = files
+        try:
+            self._write(files)
+            check(*self._systemctl, "daemon-reload")
+            if before[timer]:
+                check(*self._systemctl, "stop", timer.name)
+                self._forget_last_run(timer)
+            check(*self._systemctl, "enable", "--now", timer.name)
+        except BaseException as err:
+            self._put_back(before, timer, err)
+            raise
+
+    def _put_back(self, before: Mapping[Path, bytes | None], timer: Path, err: BaseException) -> None:
+        """Restore the files from before, and the state of their timer."""
+        if not before[timer]:
+            run(*self._systemctl, "disable", "--now", timer.name)
+        self._write(before)
+        run(*self._systemctl, "daemon-reload")
+        start = (*self._systemctl, "enable", "--now", timer.name)
+        if before[timer] and run(*start).returncode:
+            err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
+
+    def _write(self, files: Mapping[Path, bytes | None]) -> None:
+        try:
+            self._directory.mkdir(parents=True, exist_ok=True)
+            for path, content in files.items():
+                if content is None:
+                    path.unlink(missing_ok=True)
+                else:
+                    replace_file(path, content, 0o644)
+        except OSError as err:
+            raise Refused(
+                f"cannot write to {self._directory}: {err.strerror}",
+                remedy=f"check the permissions: `ls -ld {shlex.quote(str(self._directory))}`",
+            ) from err
+
+    def _forget_last_run(self, timer: Path) -> None:
+        """Delete the time of the last run. Otherwise a new timer would immediately catch up on missed runs."""
+        run(*self._systemctl, "clean", "--what=state", timer.name)
+
+    def scheduled(self) -> tuple[Scheduled, ...]:
+        """Return the schedules that are installed."""
+        found = []
+        for path in sorted(self._directory.glob(f"{_PREFIX}*.timer")):
+            if playbook := _value(path, "Description").removeprefix(_DESCRIPTION):
+                shown = run(*self._systemctl, "show", "--property=NextElapseUSecRealtime", "--value", path.name)
+                at, last = _value(path, "OnCalendar"), self._last(path.with_suffix(".service"))
+                found.append(Scheduled(playbook, at, shown.stdout.strip(), last, str(path)))
+        return tuple(found)
+
+    def _last(self, service: Path) -> str:
+        """Return a service's last result since this machine booted. Source: org.freedesktop.systemd1(5)."""
+        shown = run(*self._systemctl, "show", "--property=Result,ExecMainExitTimestamp", service.name)
+        known = dict(line.split("=", 1) for line in shown.stdout.splitlines() if "=" in line)
+        ended = known.get("ExecMainExitTimestamp", "")
+        failed = known.get("Result", "success") != "success"
+        return f"{'failed' if failed else 'ok'} {ended}".strip() if failed or ended else ""
+
+    def remove(self, schedule: Scheduled) -> tuple[str, ...]:
+        """Stop a timer, and delete its files. Return what was done. A running playbook continues."""
+        timer = Path(schedule.place)
+        check(*self._systemctl, "disable", "--now", timer.name)
+        self._forget_last_run(timer)
+        paths = (timer.with_suffix(".service"), timer)
+        for path in paths:
+            path.unlink(missing_ok=True)
+        check(*self._systemctl, "daemon-reload")
+        own = Path(f"{paths[0]}.d")
+        kept = (f"kept {own}, which `systemctl edit` wrote",) if own.is_dir() else ()
+        return (*(f"deleted {path}" for path in paths), *kept)
+
+    def hint(self) -> str:
+        """Return what else is needed for the timers to run, or ""."""
+        if not self._user:
+            return home_hint(Path(sys.executable))
+        lingers = ("loginctl", "show-user", str(os.geteuid()), "--property=Linger", "--value")
+        if run(*lingers).stdout.strip() == "yes":
+            return ""
+        return "The timer only runs while you are logged in. To change that, run `loginctl enable-linger`."
+
+
+def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) -> str:
+    """Return a hint if SELinux keeps the system's services from starting a program in a home directory, or ""."""
+    # Source: the targeted policy of Fedora and Red Hat, where init_t may not execute user_home_t: status 203/EXEC.
+    at_home = program.is_relative_to("/home") or program.is_relative_to("/root")
+    if not at_home or not enforce.exists() or enforce.read_text(encoding="utf-8").strip() != "1":
+        return ""
+    return f"SELinux may keep systemd from starting {program} (203/EXEC). Install it under /opt instead."
+
+
+def _value(path: Path, key: str) -> str:
+    """Return a value of one of our files; "" if the file is not ours."""
+    text = path.read_text(encoding="utf-8", errors="replace")
+    match = re.search(rf"^{key}=(.*)$", text, re.MULTILINE) if text.startswith(_MARK) else None
+    return match[1].replace("%%", "%") if match else ""
+
+
+def _calendar(at: str) -> str:
+    if times := weekly(at):
+        return on_calendar(times)
+    checked = run("systemd-analyze", "calendar", at)
+    if checked.returncode not in (0, 127):
+        raise BadUsage(
+            f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms"
+        )
+    return at
+
+
+def on_calendar(times: Window) -> str:
+    """Return the beginning of a window as `OnCalendar`. Source: systemd.time(7), "Calendar events"."""
+    days = ",".join(DAYS[day].capitalize() for day in sorted(times.days)) if len(times.days) < len(DAYS) else ""
+    return f"{days} *-*-* {times.opens:%H:%M}:00 {times.zone or ''}".strip()
+
+
+def _quoted(text: str) -> str:
+    """Quote one item. Source: systemd.syntax(7), "Quoting"."""
+    return '"' + _plain(text).replace('"', '\\"') + '"'
+
+
+def _plain(text: str) -> str:
+    """Escape `%`, which would begin a specifier. Source: systemd.unit(5), "Specifiers"."""
+    return text.replace("%", "%%")

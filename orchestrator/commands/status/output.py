@@ -1,0 +1,419 @@
+"""Format the results of `status`, `unmanaged` and `doctor`, as text and as documents."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TypeVar
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.reboot import RebootNeed
+from orchestrator.cluster.unfinished import trial_output as trials
+from orchestrator.cluster.unfinished.facts import Unfinished
+from orchestrator.commands.status import schema
+from orchestrator.commands.status.overview import (
+    EtcdHealth,
+    EtcdOverview,
+    MissingPods,
+    NewestBackup,
+    NodeState,
+    Overview,
+    StatusReport,
+    Why,
+)
+from orchestrator.kube.model import CLUSTER_STOPPED, Pod
+from orchestrator.kube.server_info import Credentials
+from orchestrator.kube.versions import Skew
+from orchestrator.kube.workloads import Application
+from orchestrator.maintenance.eviction.moved_pods import reattach_command
+from orchestrator.maintenance.eviction.placement import OUT_OF_SERVICE, NodeCordon
+from orchestrator.output.bodies import build, iso
+from orchestrator.output.text import ago, bullets, columns, count, limited, wrapped
+from orchestrator.text import names, shorten
+
+T = TypeVar("T")
+
+#: The number of rows in a section before the rest is only counted: by default, and with `-v`.
+BRIEF_ROWS, ROWS = 6, 40
+_LABEL = 14
+#: The longest Kubernetes message in a line. JSON output has the whole message.
+SENTENCE = 120
+
+
+# ---- status ---------------------------------------------------------------------------------------------------
+
+
+def status(result: StatusReport, *, verbose: bool = False, everything: bool = False, wide: bool = False) -> str:
+    """Format the result of `status`. `verbose` adds sections, and `everything` also shows all of their rows."""
+    seen, at = result.seen, result.at
+    rows = None if everything else ROWS if verbose else BRIEF_ROWS
+    attention = bullets(_attention(seen, result.stopped_runs, at, rows))
+    sections = {
+        "UNFINISHED": _unfinished(result.unfinished),
+        "ATTENTION": attention,
+        "REBOOTS": bullets(limited(_reboots(result.reboots), rows)),
+        "NODES": _nodes_table(seen.nodes, at, rows, wide=wide),
+    }
+    footer = f"To see which applications run where, and more: {suggest.orchestrator('status -v')}"
+    if verbose or everything:
+        sections |= _details(seen, rows, wide=wide)
+        footer = f"For etcd's version, endpoints and certificates: {suggest.orchestrator('etcd status')}"
+    lines = _summary_lines(result)
+    if not attention and not result.unfinished:
+        lines += ["", "Nothing needs attention."]
+    for title, section in sections.items():
+        if section:
+            lines += ["", title, *section]
+    return "\n".join([*lines, "", footer])
+
+
+def _summary_lines(result: StatusReport) -> list[str]:
+    seen, at = result.seen, result.at
+    head = (
+        ("cluster", f"{result.server} (context {result.context or 'in-cluster'})"),
+        ("version", f"API server {seen.server_version or 'unknown'}, kubelet {_kubelet_versions(seen)}"),
+        *([("trial", trials.describe(result.trial, at))] if result.trial else []),
+        ("nodes", _nodes_line(seen)),
+        ("applications", _applications_line(seen)),
+        ("etcd", _etcd_line(seen.etcd)),
+        ("certificates", f"API server: {_expiry(result.server_expires, at)}; {_credentials(result.credentials, at)}"),
+        ("last backup", _backup_line(result.backup, at)),
+    )
+    return [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
+
+
+def _details(seen: Overview, rows: int | None, *, wide: bool) -> dict[str, list[str]]:
+    """Return the sections that only `-v` shows."""
+    unschedulable = [f"{n.node.name}: {'; '.join(n.obstacles)}" for n in seen.nodes if n.obstacles]
+    empty = [f"{n.node.name}: {n.empty}" for n in seen.nodes if n.empty]
+    return {
+        "UNSCHEDULABLE NODES": bullets(limited(unschedulable, rows)),
+        "EMPTY NODES": bullets(limited(empty, rows)),
+        "PODS ON CONTROL PLANE NODES": bullets(limited(list(_placements(seen.nodes)), rows)),
+        "APPLICATIONS": _applications_table(seen.applications, rows, wide=wide),
+    }
+
+
+def _unfinished(states: Iterable[Unfinished]) -> list[str]:
+    """List each state with the commands that resolve it. Commands are not wrapped, so that they can be pasted."""
+    return [line for each in states for line in (*bullets([str(each)]), *(f"    {way}" for way in each.remedies))]
+
+
+def _backup_line(last: NewestBackup, at: float) -> str:
+    if last.unread:
+        return f"unknown: {last.unread}"
+    return f"{ago(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
+
+
+def _nodes_line(seen: Overview) -> str:
+    counts = summary(seen)
+    parts = [f"{counts.ready} Ready"]
+    if counts.nodes > counts.ready:
+        parts.append(f"{counts.nodes - counts.ready} NotReady")
+    if counts.cordoned:
+        parts.append(f"{counts.cordoned} cordoned")
+    parts.append(f"{counts.take_workloads} schedulable")
+    return f"{counts.nodes} total: {', '.join(parts)}"
+
+
+_SKEW = {
+    Skew.WITHIN: "",
+    Skew.NEWER: " (newer than the API server)",
+    Skew.TOO_OLD: " (too old for the API server)",
+    Skew.UNKNOWN: " (version skew unknown)",
+}
+
+
+def _kubelet_versions(seen: Overview) -> str:
+    counted = sorted(Counter((n.node.kubelet_version or "unknown", n.skew) for n in seen.nodes).items())
+    return ", ".join(f"{version} on {count(n, 'node')}{_SKEW[skew]}" for (version, skew), n in counted) or "none"
+
+
+def _applications_line(seen: Overview) -> str:
+    counts = summary(seen)
+    hosts = {node for application in seen.applications for node, _ in application.nodes}
+    text = f"{counts.applications} on {count(len(hosts), 'node')}"
+    if counts.system_applications:
+        text += f" ({counts.system_applications} in kube-system)"
+    if counts.static_pods:
+        text += f", plus {count(counts.static_pods, 'static pod')}"
+    return text
+
+
+_ETCD = {
+    EtcdHealth.HEALTHY: "healthy",
+    EtcdHealth.DEGRADED: "degraded",
+    EtcdHealth.FAILING: "failing",
+    EtcdHealth.ANSWERS: "responding",
+    EtcdHealth.UNKNOWN: "health unknown",
+}
+
+
+def _etcd_line(etcd: EtcdOverview) -> str:
+    if etcd.members:
+        details = [f"{sum(member.ready for member in etcd.members)} of {count(len(etcd.members), 'member')} ready"]
+    else:
+        details = ["its members are not visible in the API"]
+    if etcd.without:
+        details.append(f"no member on {names(etcd.without)}")
+    if not etcd.answers:
+        details.append(f"the API server's etcd check {'cannot be read' if etcd.answers is None else 'fails'}")
+    return f"{_ETCD[etcd.health]} ({', '.join(details)})"
+
+
+def _expiry(expires: float | None, at: float) -> str:
+    if expires is None:
+        return "expiry unknown"
+    return f"expires in {ago(expires - at)}" if expires > at else f"EXPIRED {ago(at - expires)} ago"
+
+
+def _credentials(credentials: Credentials, at: float) -> str:
+    if credentials.kind == "none":
+        return "you have no credentials"
+    subject = "yours" if credentials.kind == "client certificate" else f"your {credentials.kind}"
+    return f"{subject}: {'renewed automatically' if credentials.renews else _expiry(credentials.expires, at)}"
+
+
+def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows: int | None) -> list[str]:
+    blocking = [
+        f"PDB {s.budget.key} ({s.budget.rule}) blocks evictions: {s.why}"
+        + (f"; not ready: {names(s.unready)}" if s.unready else "")
+        for s in sorted(seen.blocking_budgets, key=lambda s: not s.never)
+    ]
+    overlapping = [
+        f"PDBs {' and '.join(o.budgets)} in {o.namespace} overlap, so {count(len(o.pods), 'pod')} cannot be evicted"
+        f" ({names(o.pods)})"
+        for o in seen.overlapping
+    ]
+    left_behind = [
+        f"pod {p.key} on {p.node} was detached from its ReplicaSet by the unfinished run {p.move.run}."
+        f" To reattach it: {reattach_command(p)}"
+        for p in seen.left_behind
+        if p.move
+    ]
+    kinds = (
+        list(_node_problems(seen.nodes, stopped_runs, at)),
+        [f"etcd is {seen.etcd.health.value}"] if seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING) else [],
+        blocking,
+        overlapping,
+        [_missing_line(each) for each in seen.missing],
+        [_unready_line(p, at) for p in seen.unready],
+        left_behind,
+    )
+    return [line for kind in kinds for line in limited(kind, rows)]
+
+
+def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:
+    for state in nodes:
+        name = state.node.name
+        if not state.node.ready:
+            yield f"node {name} {_state('NotReady', state.node.ready_since, at)} ({state.node.ready_reason})"
+        if state.cordon:
+            text = f"node {name} {_state(str(state.cordon), state.cordon.since, at)}"
+            if run := stopped_runs.get(state.cordon.run):
+                resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
+                text += f"; its run has not finished: `{resume}` or `{undo}`"
+            yield text
+        if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
+            yield f"node {name} was stopped with the cluster. To start it: {suggest.orchestrator('cluster start')}"
+        elif state.shut_out:
+            text = f"node {name} is Ready, but unschedulable: taint {state.shut_out}"
+            if OUT_OF_SERVICE in state.shut_out:
+                text += f". To return it to service: {suggest.orchestrator('node found', name)}"
+            yield text
+        if state.skew in (Skew.NEWER, Skew.TOO_OLD):
+            yield f"node {name} has an unsupported kubelet: {state.node.kubelet_version}{_SKEW[state.skew]}"
+
+
+def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
+    """List the nodes that need a reboot, then those for which that is unknown."""
+    if reboots is None:
+        return []
+    due = [
+        f"node {name} needs a reboot" + (f" ({names(reboot.packages)})" if reboot.packages else "")
+        for name, reboot in reboots.items()
+        if reboot.required
+    ]
+    unknown = [f"node {name}: unknown: {reboot.unknown}" for name, reboot in reboots.items() if reboot.unknown]
+    return due + unknown or ["no node needs a reboot"]
+
+
+def _state(state: str, since: float | None, at: float) -> str:
+    return f"is {state}" if since is None else f"has been {state} for {ago(at - since)}"
+
+
+def _unready_line(pod: Pod, at: float) -> str:
+    where = f" on {pod.node}" if pod.node else " (no node)"
+    why = unready_why(pod)
+    says = f": {shorten(pod.waiting_message, SENTENCE)}" if pod.waiting_message and pod.deleting_since is None else ""
+    since = unready_since(pod)
+    age = "" if since is None else f"; began {ago(at - since)} ago"
+    return f"pod {pod.key}{where} is not ready" + (f" ({why}{says})" if why else "") + age
+
+
+def _missing_line(missing: MissingPods) -> str:
+    application, count = missing.application, missing.count
+    name, wanted = application.identity, application.wanted or 0
+    why = f": {shorten(missing.why, SENTENCE)}" if missing.why else ""
+    return f"{name.kind} {name.namespace}/{name.name} has {wanted - count} of {wanted} pods{why}"
+
+
+def _nodes_table(nodes: Sequence[NodeState], at: float, rows: int | None, *, wide: bool) -> list[str]:
+    shown, rest = _notable_first(nodes, lambda n: not n.node.ready or n.cordon or n.skew is not Skew.WITHIN, rows)
+    header = ("NAME", "ROLES", "STATUS", "SINCE", "KUBELET", "PODS", "APPS", "SCHEDULABLE")
+    optional = ("APPS", "SINCE", "PODS", "ROLES", "KUBELET")
+    return columns(header, (_node_row(n, at) for n in shown), optional=optional, wide=wide) + rest
+
+
+def _node_row(state: NodeState, at: float) -> tuple[str, ...]:
+    node = state.node
+    return (
+        node.name,
+        ",".join(node.roles) or "-",
+        "Ready" if node.ready else "NotReady",
+        "?" if node.ready_since is None else ago(at - node.ready_since),
+        node.kubelet_version or "?",
+        str(state.pods),
+        str(state.applications),
+        _schedulable(state),
+    )
+
+
+def _schedulable(state: NodeState) -> str:
+    if state.takes_workloads:
+        return "yes"
+    if state.cordon:
+        return "no (cordoned)"
+    return "no (tainted)" if state.node.ready else "no (NotReady)"
+
+
+_PLACEMENTS = {
+    Why.STATIC: "static, run by the kubelet",
+    Why.DAEMON_SET: "DaemonSet that tolerates the taint",
+    Why.TOLERATES: "toleration for the taint",
+    Why.NO_TAINT: "the node is not tainted",
+    Why.DESPITE: "no toleration; older than the taint, or bound without the scheduler",
+}
+
+
+def _placements(nodes: Iterable[NodeState]) -> Iterator[str]:
+    for state in nodes:
+        for placed in state.placements:
+            pods = count(len(placed.pods), "pod")
+            yield f"{state.node.name}: {pods} ({_PLACEMENTS[placed.why]}): {names(placed.pods)}"
+
+
+def _applications_table(applications: Sequence[Application], rows: int | None, *, wide: bool) -> list[str]:
+    shown, rest = _notable_first(applications, lambda a: a.ready < max(a.pods, a.wanted or 0), rows)
+    table = (
+        (a.identity.namespace, a.identity.name, a.identity.kind, _ready(a), names([n for n, _ in a.nodes]) or "-")
+        for a in shown
+    )
+    header = ("NAMESPACE", "NAME", "KIND", "READY", "ON NODES")
+    return columns(header, table, optional=("KIND",), wide=wide) + rest if shown else []
+
+
+def _ready(application: Application) -> str:
+    wanted = application.pods if application.wanted is None else application.wanted
+    return f"{application.ready}/{wanted}"
+
+
+def _notable_first(
+    items: Sequence[T], notable: Callable[[T], object], rows: int | None
+) -> tuple[Sequence[T], list[str]]:
+    """Return at most `rows` items, the notable ones first, and a line that counts the rest."""
+    if rows is None or len(items) <= rows:
+        return items, []
+    order = sorted(items, key=lambda item: not notable(item))
+    return order[:rows], [f"... and {len(items) - rows} more (--all shows them)"]
+
+
+# ---- unmanaged ------------------------------------------------------------------------------------------------
+
+
+# ---- doctor ---------------------------------------------------------------------------------------------------
+
+
+# ---- documents ------------------------------------------------------------------------------------------------
+
+
+def cluster_status(status: StatusReport) -> schema.ClusterStatus:
+    """Return the document of `status`."""
+    seen, credentials = status.seen, status.credentials
+    return build(
+        schema.ClusterStatus,
+        read_at=iso(status.at),
+        server=schema.ServerShape(status.server, status.context, seen.server_version),
+        summary=summary(seen),
+        nodes=[_node(n, (status.reboots or {}).get(n.node.name)) for n in seen.nodes],
+        applications=[build(schema.ApplicationShape, a, a.identity, nodes=dict(a.nodes)) for a in seen.applications],
+        budgets=[build(schema.BudgetShape, s, s.budget, unready_pods=s.unready) for s in seen.blocking_budgets],
+        overlapping_budgets=seen.overlapping,
+        unready_pods=[_unready(p) for p in seen.unready],
+        missing_pods=[
+            build(schema.MissingShape, m, m.application.identity, wanted=m.application.wanted or 0, missing=m.count)
+            for m in seen.missing
+        ],
+        etcd=build(
+            schema.EtcdShape, seen.etcd, api_server_check=seen.etcd.answers, control_planes_without=seen.etcd.without
+        ),
+        certificates=schema.CertificatesShape(
+            iso(status.server_expires),
+            schema.CredentialsShape(credentials.kind, iso(credentials.expires), credentials.renews),
+        ),
+        backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
+        trial=trials.document(status.trial),
+        unfinished=[
+            schema.UnfinishedShape(each.state.value, each.text, list(each.nodes), list(each.remedies))
+            for each in status.unfinished
+        ],
+    )
+
+
+def summary(seen: Overview) -> schema.Summary:
+    """Return the summary of an overview."""
+    return schema.Summary(
+        nodes=len(seen.nodes),
+        ready=sum(n.node.ready for n in seen.nodes),
+        cordoned=sum(n.cordon is not None for n in seen.nodes),
+        take_workloads=sum(n.takes_workloads for n in seen.nodes),
+        applications=len(seen.applications),
+        system_applications=sum(a.system for a in seen.applications),
+        static_pods=seen.static_pods,
+        finished_pods=seen.finished_pods,
+        unready_pods=len(seen.unready),
+    )
+
+
+def _node(state: NodeState, reboot: RebootNeed | None) -> schema.NodeShape:
+    node = state.node
+    return build(
+        schema.NodeShape,
+        state,
+        node,
+        ready_since=iso(node.ready_since),
+        cordon=_cordon(state.cordon) if state.cordon else None,
+        empty=state.empty or None,
+        reboot=reboot,
+    )
+
+
+def _cordon(cordon: NodeCordon) -> schema.CordonShape:
+    since = iso(cordon.since)
+    return schema.CordonShape(cordon.owner or None, cordon.reason, cordon.run or None, cordon.manager or None, since)
+
+
+def _unready(pod: Pod) -> schema.UnreadyShape:
+    return schema.UnreadyShape(
+        pod.key, pod.node or None, pod.phase, iso(unready_since(pod)), unready_why(pod), pod.waiting_message
+    )
+
+
+def unready_since(pod: Pod) -> float | None:
+    """Return since when a pod is not ready: by default since its creation."""
+    return pod.ready_since or pod.created or None
+
+
+def unready_why(pod: Pod) -> str:
+    """Return why a pod is not ready, or ""."""
+    return "terminating" if pod.deleting_since is not None else pod.waiting_reason

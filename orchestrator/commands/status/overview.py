@@ -1,0 +1,342 @@
+"""Compute the contents of `status` from the objects of the cluster. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from orchestrator.cluster.facts.emulation import Trial
+from orchestrator.cluster.facts.reboot import RebootNeed
+from orchestrator.cluster.unfinished.facts import Unfinished
+from orchestrator.kube import rancher, versions
+from orchestrator.kube.model import Budget, Node, Pod, Taint, Workload
+from orchestrator.kube.server_info import Credentials
+from orchestrator.kube.versions import Skew
+from orchestrator.kube.workloads import Application, Owners, applications
+from orchestrator.maintenance.eviction.budgets import ClosedBudget, closed, with_missing_pods
+from orchestrator.maintenance.eviction.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
+
+#: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
+MOVE_S = 900.0
+
+
+class Why(StrEnum):
+    """Why a pod runs on a control plane node. The values appear in JSON, so they never change."""
+
+    STATIC = "static: run by the kubelet itself"
+    DAEMON_SET = "of a DaemonSet, tolerates the taint"
+    TOLERATES = "tolerates the taint"
+    NO_TAINT = "no taint keeps pods away from this node"
+    DESPITE = "does not tolerate the taint: was there before it, or was bound without the scheduler"
+
+
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """Pods that run on a control plane node for the same reason."""
+
+    why: Why
+    pods: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeState:
+    """A node, with what `status` shows."""
+
+    node: Node
+    skew: Skew  # the version skew between kubelet and API server
+    cordon: NodeCordon | None  # None if the node is schedulable
+    obstacles: tuple[str, ...]  # what keeps new pods off the node; empty if it can take workloads
+    pods: int  # the number of pods that have not finished
+    applications: int  # the number of applications with a pod here, including DaemonSets
+    empty: str  # why only DaemonSet pods and static pods run here; "" if others do
+    placements: tuple[Placement, ...]  # why its pods run here; only for control plane nodes
+    shut_out: str = ""  # the taint with which Kubernetes keeps pods off this Ready node, or ""
+
+    @property
+    def takes_workloads(self) -> bool:
+        """Whether pods without tolerations can be scheduled on the node."""
+        return not self.obstacles
+
+
+@dataclass(frozen=True, slots=True)
+class BlockingBudget:
+    """A PDB that currently allows no eviction."""
+
+    budget: Budget
+    why: str  # the reason, with the PDB's numbers
+    never: bool  # as configured, the PDB can never allow an eviction
+    unready: tuple[str, ...]  # the keys of its unready pods
+
+
+@dataclass(frozen=True, slots=True)
+class MissingPods:
+    """An application with fewer pods than desired."""
+
+    application: Application
+    count: int  # how many pods are missing
+    why: str  # why its controller does not create them, in the API server's words, or ""
+
+
+@dataclass(frozen=True, slots=True)
+class Overlap:
+    """PDBs that cover the same pods. The API server refuses to evict these pods."""
+
+    namespace: str
+    budgets: tuple[str, ...]  # the names of the PDBs, sorted
+    pods: tuple[str, ...]  # the keys of the pods, sorted
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdMember:
+    """An etcd member. `ready` is what its kubelet, k3s or RKE2 last reported."""
+
+    pod: str  # its static pod; "" on k3s, which embeds etcd
+    node: str
+    ready: bool
+
+
+class EtcdHealth(StrEnum):
+    """The health of etcd, as far as the API shows."""
+
+    HEALTHY = "healthy"
+    DEGRADED = "degraded"
+    FAILING = "failing"
+    ANSWERS = "answers"
+    UNKNOWN = "unknown"
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdOverview:
+    """The state of etcd according to the API. The members themselves are not queried."""
+
+    health: EtcdHealth
+    answers: bool | None  # the result of the API server's etcd check; None if unknown
+    members: tuple[EtcdMember, ...]
+    without: tuple[str, ...]  # control plane nodes without an etcd pod, if others have one
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """What `status` shows about the objects in the cluster."""
+
+    server_version: str  # the version of the API server that answered
+    nodes: tuple[NodeState, ...]  # by name
+    applications: tuple[Application, ...]  # the applications by namespace, kind and name
+    static_pods: int  # the number of static pods
+    finished_pods: int  # the number of finished pods
+    blocking_budgets: tuple[BlockingBudget, ...]  # PDBs that currently allow no eviction
+    overlapping: tuple[Overlap, ...]  # PDBs that cover the same pods
+    unready: tuple[Pod, ...]  # running or pending pods that are not ready
+    etcd: EtcdOverview
+    missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
+    left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
+
+
+@dataclass(frozen=True, slots=True)
+class NewestBackup:
+    """The cluster's newest complete snapshot in this user's state directory."""
+
+    name: str = ""  # the name of the snapshot; "" without one
+    at: float | None = None  # when the snapshot was taken, in seconds since the epoch; None without one
+    unread: str = ""  # why the directory cannot be read, or ""
+
+
+@dataclass(frozen=True, slots=True)
+class StatusReport:
+    """The result of `status`."""
+
+    server: str  # the URL of the API server
+    context: str  # the context of the kubeconfig; "" inside a pod
+    at: float  # when the cluster was read, in seconds since the epoch
+    seen: Overview
+    server_expires: float | None  # when the API server's certificate expires; None if unknown
+    credentials: Credentials  # the user's credentials
+    backup: NewestBackup = NewestBackup()
+    #: Node -> whether it needs a reboot; None without `--hosts`.
+    reboots: Mapping[str, RebootNeed] | None = None
+    #: Runs of this user that left a node cordoned -> the run to resume: itself, or its playbook.
+    stopped_runs: Mapping[str, str] = field(default_factory=dict)
+    trial: Trial | None = None  # the upgrade that is on trial
+    unfinished: tuple[Unfinished, ...] = ()  # in the order in which they have to be resolved
+
+
+def overview(
+    nodes: Iterable[Node],
+    pods: Iterable[Pod],
+    budgets: Iterable[Budget],
+    workloads: Iterable[Workload],
+    *,
+    server_version: str,
+    etcd_answers: bool | None,
+    now: float = math.inf,
+) -> Overview:
+    """Compute the overview. Conditions that have only just begun are ignored. Read `workloads` after the pods."""
+    everything = tuple(pods)
+    owned = tuple(workloads)
+    owners = Owners(owned)
+    live = [p for p in everything if not p.finished]
+    by_node: dict[str, list[Pod]] = defaultdict(list)
+    for pod in live:
+        by_node[pod.node].append(pod)
+    ordered = sorted(nodes, key=lambda n: n.name)
+    found = applications(live, owned, owners)
+    missing = {application.identity: count for application in found if (count := application.missing(now))}
+    lacking = [pod for pod in live if owners.identity(pod) in missing]
+    blocking_budgets, overlapping = _budgets(tuple(budgets), live, lacking)
+    return Overview(
+        server_version=server_version,
+        nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in ordered),
+        applications=found,
+        static_pods=sum(p.mirror for p in live),
+        finished_pods=len(everything) - len(live),
+        blocking_budgets=blocking_budgets,
+        overlapping=overlapping,
+        unready=tuple(sorted((p for p in live if not p.ready), key=lambda p: p.key)),
+        etcd=_etcd(live, ordered, answers=etcd_answers),
+        left_behind=tuple(p for p in live if p.move and now - p.move.at > MOVE_S),
+        missing=tuple(
+            MissingPods(each, missing[each.identity], each.workload.failure if each.workload else "")
+            for each in found
+            if each.identity in missing
+        ),
+    )
+
+
+def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, now: float) -> NodeState:
+    cordon = cordon_of(node)
+    hindered = obstacles(node)
+    return NodeState(
+        node=node,
+        skew=versions.kubelet_skew(node.kubelet_version, server_version),
+        cordon=cordon,
+        obstacles=hindered,
+        pods=len(pods),
+        applications=len({owners.identity(p) for p in pods if not p.mirror}),
+        empty=_empty(pods, hindered),
+        placements=_placements(node, pods) if node.control_plane else (),
+        shut_out=shut_out(node, now),
+    )
+
+
+def _of_daemon_set(pod: Pod) -> bool:
+    return pod.controller is not None and pod.controller.kind == "DaemonSet"
+
+
+def _empty(pods: Sequence[Pod], obstacles: Sequence[str]) -> str:
+    if not all(p.mirror or _of_daemon_set(p) for p in pods):
+        return ""
+    why = "; ".join(obstacles) or "nothing has been scheduled here; running pods are not rebalanced"
+    return f"only static and DaemonSet pods: {why}" if pods else f"no pods: {why}"
+
+
+def _placements(node: Node, pods: Iterable[Pod]) -> tuple[Placement, ...]:
+    """Explain why each pod runs on this control plane node.
+
+    Only taints that kubeadm or an administrator set matter. The taints of a cordon or an unready node are newer than
+    the pods.
+    """
+    taints = [t for t in node.taints if t.effect in REPELLING and not t.key.startswith("node.kubernetes.io/")]
+    groups: dict[Why, list[str]] = {why: [] for why in Why}
+    for pod in pods:
+        groups[_why_here(pod, taints)].append(pod.key)
+    return tuple(Placement(why, tuple(sorted(keys))) for why, keys in groups.items() if keys)
+
+
+def _why_here(pod: Pod, taints: Sequence[Taint]) -> Why:
+    if pod.mirror:
+        return Why.STATIC
+    if not taints:
+        return Why.NO_TAINT
+    if not all(any(t.covers(taint) for t in pod.tolerations) for taint in taints):
+        return Why.DESPITE
+    return Why.DAEMON_SET if _of_daemon_set(pod) else Why.TOLERATES
+
+
+def _budgets(
+    budgets: Sequence[Budget], pods: Iterable[Pod], lacking: Sequence[Pod]
+) -> tuple[tuple[BlockingBudget, ...], tuple[Overlap, ...]]:
+    """Find PDBs that allow no eviction, and pods with several PDBs. `lacking` are pods with missing siblings."""
+    index = _by_label(budgets)
+    unready: dict[str, list[str]] = defaultdict(list)
+    together: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
+    for pod in pods:
+        covering = _covering(pod, index)
+        if len(covering) > 1:
+            together[pod.namespace, tuple(sorted(b.name for b in covering))].append(pod.key)
+        if not pod.ready:
+            for budget in covering:
+                unready[budget.key].append(pod.key)
+    short = {budget.key for pod in lacking for budget in _covering(pod, index)}
+    blocking_budgets = (
+        _blocking(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key)
+    )
+    overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(together.items()))
+    return tuple(s for s in blocking_budgets if s), tuple(overlapping)
+
+
+_Label = tuple[str, str, str]
+
+
+def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
+    """Index PDBs by namespace and one of their labels, so that each pod is compared with only a few."""
+    index: dict[_Label, list[Budget]] = defaultdict(list)
+    for budget in budgets:
+        if budget.selector is not None:
+            key, value = next(iter(budget.selector.labels.items()), ("", ""))
+            index[budget.namespace, key, value].append(budget)
+    return dict(index)
+
+
+def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
+    labels = [("", ""), *pod.labels.items()]
+    return [b for key, value in labels for b in index.get((pod.namespace, key, value), ()) if b.covers(pod)]
+
+
+def _blocking(budget: Budget, unready: tuple[str, ...], *, short: bool) -> BlockingBudget | None:
+    """Explain why the PDB allows no eviction; None if it allows one, or has no pods. `short`: pods are missing."""
+    closed_budget = closed(budget)
+    if closed_budget is None:
+        return None
+    if short and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:
+        closed_budget = ClosedBudget(corrected)
+    lenient = budget.always_allow_unhealthy and unready
+    why = f"{closed_budget.why}; unready pods can still be evicted" if lenient else closed_budget.why
+    return BlockingBudget(budget, why, never=closed_budget.never, unready=unready)
+
+
+def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -> EtcdOverview:
+    """Assess etcd from its static pods and the API server's check."""
+    # Source: kubeadm labels etcd's static pods `component: etcd`. Their readiness probe asks the member.
+    members = tuple(
+        EtcdMember(p.key, p.node, p.ready)
+        for p in sorted(pods, key=lambda p: p.key)
+        if p.mirror and p.namespace == "kube-system" and p.labels.get("component") == "etcd"
+    )
+    if rancher.distribution(nodes):  # roles say which servers have a member
+        own = {m.node: m for m in members}
+        members = tuple(_embedded(n, own.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
+        return EtcdOverview(_etcd_health(members, (), answers=answers), answers, members, ())
+    hosts = {m.node for m in members}
+    without = tuple(n.name for n in nodes if n.control_plane and members and n.name not in hosts)
+    return EtcdOverview(_etcd_health(members, without, answers=answers), answers, members, without)
+
+
+def _embedded(node: Node, pod: EtcdMember | None) -> EtcdMember:
+    """Assess the etcd member of a k3s or RKE2 server. Older releases have no node condition for it."""
+    voter = node.conditions.get(rancher.VOTER)
+    ready = (voter.status == "True" if voter else node.ready) and not node.lost and (pod is None or pod.ready)
+    return EtcdMember(pod.pod if pod else "", node.name, ready)
+
+
+def _etcd_health(members: Sequence[EtcdMember], without: Sequence[str], *, answers: bool | None) -> EtcdHealth:
+    """Assess etcd's health. Without the API server's check, ready pods alone do not mean healthy."""
+    if answers is False:
+        return EtcdHealth.FAILING
+    if without or not all(m.ready for m in members):
+        return EtcdHealth.DEGRADED
+    if answers is None:
+        return EtcdHealth.UNKNOWN
+    return EtcdHealth.HEALTHY if members else EtcdHealth.ANSWERS

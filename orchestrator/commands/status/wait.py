@@ -1,0 +1,39 @@
+"""Wait until nothing in the cluster needs attention."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from orchestrator.commands.status import attention
+from orchestrator.commands.status.overview import StatusReport
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.events import Event, Sink
+from orchestrator.errors import OrchestratorError
+
+#: The time between two checks.
+PAUSE_S = 5.0
+
+
+def wait_until_clear(read: Callable[[], StatusReport], clock: Clock, sink: Sink, timeout_s: float) -> StatusReport:
+    """Call `read` until nothing needs attention, or `timeout_s` has passed. Return the last reading.
+
+    An unreachable API server is waited for as well. An event is emitted whenever the reason for waiting changes.
+    Permanent errors are raised immediately, and temporary ones after the timeout.
+    """
+    end = clock.now() + timeout_s
+    before = ""
+    while True:
+        try:
+            status = read()
+        except OrchestratorError as err:
+            if not err.retryable or clock.now() >= end:
+                raise
+            why = str(err)
+        else:
+            why = attention.summary(status.seen)
+            if not why or clock.now() >= end:
+                return status
+        if why != before:
+            sink.emit(Event("status.waiting", {"why": why}))
+            before = why
+        clock.sleep(min(PAUSE_S, max(0.0, end - clock.now())))

@@ -1,0 +1,52 @@
+"""`uncordon`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator.accepting import accepted_names
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Accept, Common
+from orchestrator.errors import ApiForbidden
+from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.moves.give_back import moving_pods
+from orchestrator.maintenance.eviction.cordon_steps import FOREIGN_CORDON
+
+ForceOwner = Annotated[
+    bool, typer.Option("--force-owner", hidden=True, help=f"The old spelling of --accept {FOREIGN_CORDON}.")
+]
+
+
+@command(
+    "orchestrator uncordon node-1",
+    "orchestrator uncordon -l zone=a",
+    f"orchestrator uncordon node-1 --accept {FOREIGN_CORDON}",
+    changes=True,
+    exits={20: "Somebody else cordoned a node; nothing was changed"},
+)
+def uncordon(
+    selection: NodeSelection,
+    accept: Accept = None,
+    force_owner: ForceOwner = False,
+    *,
+    common: Common,
+) -> None:
+    """Mark nodes schedulable again. Evicted pods are not moved back.
+
+    To remove a cordon that somebody else set, pass --accept ForeignCordon.
+    """
+    force_owner |= FOREIGN_CORDON in accepted_names(accept, [FOREIGN_CORDON])
+    selection.check()
+    app = application(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
+    names = selection.resolve(app)
+    try:
+        moving = [name for name in names if moving_pods(app.reader, name)]
+    except ApiForbidden:  # `status` lists these pods
+        moving = []
+    plan = planners.uncordon(names, owner=app.owner, force_owner=force_owner, moving=moving)
+    perform.carry_out(app, plan, common.output, "uncordoned")

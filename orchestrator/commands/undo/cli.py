@@ -1,0 +1,54 @@
+"""`undo`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.exit_codes import MEANINGS
+from orchestrator.cli.options import Common, RunId
+from orchestrator.cli.run_selection import resolve_last
+from orchestrator.engine import runs as engine_runs
+from orchestrator.features import run_kind
+
+
+@command(
+    "orchestrator undo last --dry-run",
+    "orchestrator undo drain-20261124-0159-7f3a",
+    "orchestrator undo upgrade-20261124-0210-91c2 --abandon",
+    changes=True,
+    exits={11: MEANINGS[11], 20: "The run cannot be undone"},
+)
+def undo(
+    run: RunId,
+    abandon: Annotated[
+        bool,
+        typer.Option("--abandon", help="Close the run even if nothing can be undone. It can no longer be resumed."),
+    ] = False,
+    *,
+    common: Common,
+) -> None:
+    """Undo the changes of a stopped or finished run. What that does depends on the run's command.
+
+    After cordon or drain, it uncordons the nodes that the run cordoned. Evicted pods are not moved back.
+
+    After upgrade apply, os-upgrade or reboot, it uncordons the nodes, and they keep their current versions. To go back
+    to an earlier Kubernetes version, use upgrade rollback.
+
+    After etcd restore, it swaps etcd's old data back in. The API is down while it does, and all changes made since the
+    restore are lost.
+
+    After an unfinished node add, node remove, etcd replace-member or upgrade rollback, it reverts the steps so far, if
+    that is still possible. After cluster stop, it starts the cluster. After resources restore, the restored objects
+    stay. After play, it undoes the command that was running. Certificate changes cannot be undone.
+
+    If none of the run's changes can be undone, the run stays open so that you can resume it. Use --dry-run to see
+    the exact steps first.
+    """
+    run = engine_runs.resolve(resolve_last(run, releases=False)[0])
+    app = application(common, live=run_kind(engine_runs.kind_of(run)).shows_progress)
+    perform.undo_run(app, run, common.output, abandon=abandon)

@@ -1,0 +1,27 @@
+"""`unmanaged`."""
+
+from __future__ import annotations
+
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import PATIENCE_S, Common
+from orchestrator.cli.output import show
+from orchestrator.cluster.connection import DryRun
+from orchestrator.commands.unmanaged import command as unmanaged_command
+from orchestrator.commands.unmanaged import output as unmanaged_output
+from orchestrator.commands.unmanaged.output import unmanaged_pods
+
+
+@command("orchestrator unmanaged", "orchestrator unmanaged node-1 node-2", "orchestrator unmanaged -l zone=a -o wide")
+def unmanaged(*, selection: NodeSelection, common: Common) -> None:
+    """List pods that no controller would recreate.
+
+    For each pod, it shows the effect of `drain --ignore-daemonsets` and of losing the node. By default, all nodes are
+    checked.
+    """
+    selection.check(required=False)
+    app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)
+    is_limited = selection.by_name or selection.selector or selection.skip_nodes
+    pods = unmanaged_command.unmanaged_pods(app, selection.resolve(app) if is_limited else ())
+    show(common.output, unmanaged_pods(pods), unmanaged_output.unmanaged(pods, wide=common.wide))

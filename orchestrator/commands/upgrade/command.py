@@ -1,0 +1,365 @@
+"""Prepare a Kubernetes upgrade: read the cluster and its hosts, run the preflight checks, and build the plan."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+
+from orchestrator.cluster.connection import Connection, DryRun
+from orchestrator.cluster.facts.emulation import Trial
+from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.cluster.unfinished.facts import UnfinishedState
+from orchestrator.cluster.unfinished.trial_output import ways_to_end
+from orchestrator.commands.upgrade import kubeadm_cluster, offers
+from orchestrator.commands.upgrade import plan as planner
+from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.preflight import all_checks
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.proxy_server import local_proxy_server
+from orchestrator.commands.upgrade.services import command as services
+from orchestrator.commands.upgrade.services.facts import PlacedService
+from orchestrator.commands.upgrade.signing_key import command as signing_key
+from orchestrator.commands.upgrade.signing_key.steps import SigningKeyParams
+from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, select_hosts, survey_hosts
+from orchestrator.commands.upgrade.trial import facts as trials
+from orchestrator.commands.upgrade.trial.facts import TrialPhase
+from orchestrator.commands.upgrade.trial.plan import FinishBuilder, TrialBuilder
+from orchestrator.commands.upgrade.try_data.schema import TriedData
+from orchestrator.engine.plan import Plan, PlanBuilder
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.managed import check_kubeadm_upgrades
+from orchestrator.kube.versions import (
+    Stage,
+    UpgradePath,
+    Version,
+    WorkerOrder,
+    downgrade,
+    minor,
+)
+from orchestrator.maintenance import findings as maintenance_findings
+from orchestrator.maintenance.etcd.quorum import leading_nodes
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
+from orchestrator.maintenance.machines.add.plan import AddRequest
+from orchestrator.maintenance.machines.replace.command import find_machines
+from orchestrator.maintenance.machines.replace.plan import Replacement
+from orchestrator.maintenance.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.rolling.machines import version_suffix
+from orchestrator.maintenance.system.command import HostWork, check_hosts, read_work, resolve_strategy
+from orchestrator.maintenance.system.options import RebootPolicy
+from orchestrator.maintenance.system.plan import HostTask
+from orchestrator.output.text import count
+
+_COMMANDS = {
+    TrialPhase.NONE: "upgrade apply",
+    TrialPhase.BEGIN: "upgrade apply --trial",
+    TrialPhase.FINISH: "upgrade finish",
+}
+_BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedUpgrade:
+    """The plan of an upgrade, with the findings of the preflight checks."""
+
+    current: Version  # the version of the oldest API server
+    hops: UpgradePath
+    findings: tuple[Finding, ...]  # all findings, worst first; `unaccepted` has those that block the upgrade
+    unaccepted: tuple[Finding, ...]
+    accepted: tuple[str, ...]
+    strategy: str  # if `auto` chose it, `why` has the reason
+    why: str
+    plan: Plan
+    #: If there is nothing to do: unselected nodes that are older than `current`, with their versions.
+    behind: tuple[str, ...] = ()
+    work: HostWork = field(default_factory=HostWork)  # OS updates and reboots
+    services: tuple[PlacedService, ...] = ()  # the components that run as systemd services
+    etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
+    trial: Trial | None = None  # the trial in progress
+    phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
+    tried_data: tuple[TriedData, ...] = ()  # the results of the data check
+
+    @property
+    def renews_keys(self) -> bool:
+        """Whether the plan renews the package repository's signing key on a host."""
+        return any(self.plan.steps_of(SigningKeyParams))
+
+    @property
+    def idle(self) -> bool:
+        """Whether there is nothing to do."""
+        return not self.hops and not self.etcd and self.work.idle and not self.renews_keys
+
+    @property
+    def blocked_by_trial(self) -> bool:
+        """Whether a trial has to end before this upgrade can start."""
+        return self.trial is not None and not self.phase
+
+
+def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]) -> PreparedUpgrade:
+    """Run the preflight checks and build the plan, without changing anything.
+
+    An unreachable host is a finding. It is an error if the API, all control plane nodes or all selected nodes are
+    unreachable.
+    """
+    reader = app.reader
+    say("Reading the cluster")
+    if app.settings.dry_run is DryRun.NONE:
+        app.check_not_locked()
+    nodes = reader.nodes()  # workers are upgraded in this order
+    check_kubeadm_upgrades(nodes)
+    known = tuple(node.name for node in nodes)
+    planes = [node.name for node in nodes if node.control_plane]
+    selects_all = not options.nodes
+    options = _select_nodes(options, known, planes)
+    # With --files, names may refer to hosts that are not nodes. Those are discovered later.
+    selected = (
+        tuple(n for n in known if n in options.nodes)
+        if options.files and options.nodes
+        else select_hosts(known, options.nodes)
+    )
+    app.machines.add_nodes(nodes)
+    refuse_unfinished(
+        reader,
+        _COMMANDS[options.trial],
+        planes,
+        nodes,
+        as_findings=(UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST),
+    )
+    reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
+    # First, because other work on the hosts would change what the checks read.
+    ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)
+    say(f"Checking {count(len(nodes), 'host')}")
+    survey = survey_hosts(app, nodes)
+    found = services.recognise(app, survey, with_files=bool(options.files))
+    if options.skipped:
+        hosts = (*found.hosts, *found.unreached) if found.of(API_SERVER) else tuple(found.of(ETCD))
+        others = tuple(name for name in dict.fromkeys(hosts) if name not in known)
+        select_hosts((*known, *others), options.skipped)
+        if selects_all:
+            options = replace(
+                options, nodes=(*options.nodes, *(name for name in others if name not in options.skipped))
+            )
+    if found.of(API_SERVER):
+        return _prepare_services(app, options, survey, found, ready, say)
+    state = kubeadm_cluster.read_cluster(app, survey, selected, found)
+    select_hosts((*known, *(name for name in found.of(ETCD) if name not in known)), options.nodes)
+    trial = trials.find_trial(state.configuration, state.planes)
+    if trial and not options.trial:
+        return _held_by_trial(state, trial, options)
+    if options.trial:
+        to = trials.target(options.trial, trial, state.planes, options.to)
+        options = replace(options, to=to, trial_since=trial.since if trial else app.clock.wall())
+    return replace(_prepare_kubeadm(app, options, survey, found, state, ready, say), trial=trial)
+
+
+def _select_nodes(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> UpgradeOptions:
+    """Apply `--skip-node`, and add the control plane nodes that `upgrade finish` always includes."""
+    if not options.nodes and not options.skipped:
+        return options
+    nodes = [name for name in options.nodes or known if name not in options.skipped]
+    if options.trial is TrialPhase.FINISH:
+        if skipped := [name for name in control_planes if name in options.skipped]:
+            raise BadUsage(
+                f"cannot skip {', '.join(skipped)}: a trial has to end on all control plane nodes",
+                remedy="use --skip-node only for workers",
+            )
+        nodes += control_planes
+    if not nodes:
+        raise BadUsage("--skip-node leaves no node to upgrade", remedy="skip fewer nodes")
+    return replace(options, nodes=tuple(dict.fromkeys(nodes)))
+
+
+def _prepare_kubeadm(
+    app: Connection,
+    options: UpgradeOptions,
+    survey: HostSurvey,
+    found: ClusterServices,
+    state: KubeadmCluster,
+    ready: tuple[Finding, ...],
+    say: Callable[[str], None],
+) -> PreparedUpgrade:
+    """Prepare the upgrade of a cluster whose API servers are kubeadm's static pods."""
+    reader, nodes = app.reader, survey.nodes
+    workers = sum(1 for name in state.selected if name not in state.control_planes)
+    options, why = resolve_strategy(options, nodes, workers)
+    replaces, at_once = options.strategy == "replace", options.strategy == "all-at-once"
+    say("Reading --files" if options.files else "Checking the package repositories")
+    wanted = parse_target(options.to, state.current)
+    if wanted.line < state.current.line:
+        raise downgrade(state.current, wanted)
+    # New workers get the same packages as the control plane nodes, so the old workers' repositories do not matter.
+    asked = state.control_planes if replaces else state.selected
+    supplied = [state.hosts[name] for name in asked if name in state.hosts]
+    only_for_etcd = found.of(ETCD) and all(host.source != FILES.name for host in supplied)
+    offers.check_files_given(supplied, () if only_for_etcd else options.files)
+    files = ReleaseFiles(options.files, say)
+    etcd = services.read_etcd(app.reader, found, options, files)
+    options = replace(options, files=()) if only_for_etcd else options
+    packages = kubeadm_cluster.read_packages(reader, state, files, options.to, asked)
+    keys = signing_key.find_renewals(reader, packages, options.trusted_keys, options.confirm_key, app.clock.wall())
+    packages = keys.packages
+    if replaces:
+        options = replace(options, workers=WorkerOrder.LAST)
+    path, missing_minor = kubeadm_cluster.find_path(state, options, wanted, packages) if state.selected else ((), "")
+    if options.trial is TrialPhase.BEGIN:
+        path, etcd = trials.remaining_path(path, state.planes, state.configuration), replace(etcd, path=())
+    elif options.trial:
+        path = path or (Stage(state.current, workers=True),)
+    if replaces:
+        options = replace(options, replacements=_replacements(app, options, state, path, files) if path else ())
+        state = replace(state, selected=tuple(name for name in state.selected if name in state.control_planes))
+    say("Running kubeadm's preflight checks")
+    # Unreachable hosts are already a finding.
+    hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
+    leaders = leading_nodes(state.etcd)
+    work = read_work(reader, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
+    if path:
+        options = replace(options, proxy_server=local_proxy_server(reader, state.planes[0].node))
+    plan = _plan(options, state, path, files, work.targets, etcd, keys)
+    situation = replace(
+        kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),
+        readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
+        skips_etcd=options.trial is TrialPhase.BEGIN,
+    )  # fmt: skip
+    findings = etcd.with_findings(
+        app.reader, plan, worst_first([*_findings(situation, options.trial), *keys.notes]), say
+    )
+    return PreparedUpgrade(
+        state.current,
+        path,
+        findings,
+        *_judge(findings, options.accept, upgrades=bool(path or etcd.path)),
+        options.strategy,
+        why,
+        plan,
+        () if path else kubeadm_cluster.older_nodes(state),
+        work,
+        etcd.layout.services,
+        etcd.path,
+        phase=options.trial,
+    )
+
+
+def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
+    """Return an upgrade without steps: a trial has to end first."""
+    text = f"cannot start another upgrade while the control plane emulates {minor(trial.emulated)}"
+    found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end()),)
+    plan = planner.upgrade((), (), options)
+    return PreparedUpgrade(state.current, (), found, found, (), options.strategy, "", plan, trial=trial)
+
+
+def _findings(situation: Situation, phase: TrialPhase) -> tuple[Finding, ...]:
+    if not phase:
+        return all_checks.findings(situation)
+    found = all_checks.findings(trials.without_trial_edits(situation))
+    return worst_first(trials.findings(phase, situation, found))
+
+
+def _prepare_services(
+    app: Connection,
+    options: UpgradeOptions,
+    survey: HostSurvey,
+    found: ClusterServices,
+    ready: tuple[Finding, ...],
+    say: Callable[[str], None],
+) -> PreparedUpgrade:
+    """Prepare the upgrade of a cluster whose API servers are services."""
+    if options.trial:
+        raise Refused(
+            "a trial requires kubeadm, but this cluster's API servers run as systemd services",
+            remedy="upgrade without --trial",
+        )
+    workers = [n for n in survey.nodes if n.name not in found.of(API_SERVER) and n.name in (options.nodes or [n.name])]
+    options, why = resolve_strategy(options, survey.nodes, len(workers))
+    upgrade = services.prepare(app, options, survey, found, ready, say)
+    return PreparedUpgrade(
+        upgrade.current,
+        upgrade.path,
+        upgrade.findings,
+        *_judge(upgrade.findings, options.accept, upgrades=bool(upgrade.path or upgrade.etcd)),
+        options.strategy,
+        why,
+        upgrade.plan,
+        upgrade.behind,
+        services=upgrade.services,
+        etcd=upgrade.etcd,
+    )
+
+
+def _judge(
+    findings: Sequence[Finding], accept: Sequence[str], *, upgrades: bool
+) -> tuple[tuple[Finding, ...], tuple[str, ...]]:
+    """Return the findings that block the run, and the accepted checks. Without a new version, only some count."""
+    counting = [f for f in findings if upgrades or f.check in all_checks.ALWAYS]
+    return maintenance_findings.unaccepted(counting, accept), tuple(sorted({f.check for f in findings} & set(accept)))
+
+
+# ---- the plan -------------------------------------------------------------------------------------------------------
+
+
+def _replacements(
+    app: Connection, options: UpgradeOptions, state: KubeadmCluster, path: UpgradePath, files: ReleaseFiles
+) -> tuple[Replacement, ...]:
+    """Find a new machine for each selected worker that is older than the target version."""
+    to = path[-1].to
+
+    def older(name: str) -> bool:
+        version = state.hosts[name].installed_version if name in state.hosts else None
+        return version is None or version < to
+
+    if early := next((hop.to for hop in path[:-1] if hop.workers), None):
+        raise Refused(
+            f"the workers are too old for a control plane at {to}",
+            remedy=f"upgrade to {minor(early)} first",
+            with_flags=(f"--to {minor(early)}",),
+        )
+    if behind := [name for name in state.control_planes if name not in state.selected and older(name)]:
+        raise Refused(
+            f"new workers would be newer than {', '.join(behind)}",
+            remedy="upgrade the control plane nodes first, or select them too",
+        )
+    old = [n for n in state.nodes if n.name in state.selected and n.name not in state.control_planes and older(n.name)]
+    request = AddRequest(str(to), state.control_planes, accept=tuple(options.accept))
+    suffix = version_suffix(to)
+    return find_machines(app, old, options.machines, suffix, request, plan=options.name, nodes=state.nodes, files=files)
+
+
+def _plan(
+    options: UpgradeOptions,
+    state: KubeadmCluster,
+    path: UpgradePath,
+    files: ReleaseFiles,
+    tasks: Sequence[HostTask],
+    etcd: services.EtcdUpgrade,
+    keys: signing_key.KeyRenewals,
+) -> Plan:
+    # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
+    concerned = [n for n in state.nodes if n.name in state.control_planes or options.trial is not TrialPhase.BEGIN]
+    leaders, task_of = leading_nodes(state.etcd), {task.name: task for task in tasks}
+    nodes = [
+        planner.UpgradeNode(
+            node.name,
+            node.name in state.control_planes,
+            etcd=host is not None and "etcd" in host.manifests,
+            etcd_leader=node.name in leaders,
+            uses_own_api_server=node.name not in state.control_planes or host is None or host.uses_own_api_server,
+            upgrade=node.name in state.selected,
+            at=host.installed_version if host else None,
+            host=task_of.get(node.name),
+            packages=host is None or host.source != "files",
+            container=host is not None and host.layout.container,
+            files=offers.files_to_send(host, files, path, upgraded=node.name in state.selected) if host else {},
+        )
+        for node in concerned
+        for host in [state.hosts.get(node.name)]
+    ]
+    # kubeadm ignores check names that it does not know.
+    options = replace(options, accept=tuple(sorted(options.accept)), configuration=state.configuration)
+
+    def first(build: PlanBuilder) -> None:
+        keys.add_steps(build)
+        etcd.add_steps(options, path, build)
+
+    return planner.upgrade(nodes, path, options, first, _BUILDERS[options.trial])

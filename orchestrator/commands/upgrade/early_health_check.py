@@ -1,0 +1,56 @@
+"""Run an upgrade's later health checks once, before anything changes.
+
+The preflight has its own checks of API servers, etcd and nodes. These are the rest: a health check that cannot pass
+would otherwise stop the run only after kubeadm has replaced the static pods.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_endpoint
+from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import OrchestratorError
+from orchestrator.maintenance.findings import CLUSTER
+from orchestrator.maintenance.health.health_gate import LEADER_LEASE_S, LEADERS, PAUSE_S, LeaseAge
+from orchestrator.maintenance.packages.steps import host_facts
+
+#: A component that has just restarted gets this long to recover. Source: a leader's lease lasts 15 s by default.
+PATIENCE_S = 30.0
+
+
+def find_failing_checks(
+    reader: ClusterReader, clock: Clock, control_planes: Sequence[str]
+) -> dict[str, tuple[str, ...]]:
+    """Return the checks that keep failing, by control plane node; cluster-wide ones are under `CLUSTER`."""
+    leases, end = LeaseAge(clock), clock.now() + PATIENCE_S
+    while True:
+        outcomes = attempt_all(control_planes, partial(_node_problems, reader))
+        found = {each.item: each.value or () for each in outcomes}  # other checks report an unreachable host
+        found[CLUSTER] = _leader_problems(reader, leases)
+        failing = {where: problems for where, problems in found.items() if problems}
+        if not failing or clock.now() >= end:
+            return failing
+        clock.sleep(PAUSE_S)
+
+
+def _node_problems(reader: ClusterReader, node: str) -> tuple[str, ...]:
+    host = host_facts(reader, node)
+    problems = [f"{name} is not running" for name in STATIC if name in host.manifests and name not in host.components]
+    if endpoint := parse_endpoint(reader.ask(node, queries.ENDPOINT, "0")):
+        problems.append(f"this node cannot reach the control plane endpoint: {endpoint}")
+    return tuple(problems)
+
+
+def _leader_problems(reader: ClusterReader, leases: LeaseAge) -> tuple[str, ...]:
+    try:
+        held = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
+    except OrchestratorError as err:
+        return (f"cannot read the leader election Leases: {err}",)
+    stale = [name for name, lease in held.items() if leases.age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S]
+    return tuple(f"{name} has no leader" for name in stale)

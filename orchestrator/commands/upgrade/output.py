@@ -1,0 +1,78 @@
+"""The preflight findings and the steps of an upgrade, as text and as JSON."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from itertools import groupby
+from typing import Any
+
+from orchestrator.cluster.unfinished import trial_output as trials
+from orchestrator.commands.upgrade import schema
+from orchestrator.commands.upgrade.command import PreparedUpgrade
+from orchestrator.commands.upgrade.services import output as services
+from orchestrator.engine.plan import Plan, Step
+from orchestrator.maintenance.findings import finding_list
+from orchestrator.maintenance.rolling.durations import Durations, last_duration
+from orchestrator.maintenance.system import output as systems
+from orchestrator.output.bodies import build
+from orchestrator.output.console import verb
+from orchestrator.output.text import wrapped
+from orchestrator.text import elapsed, names
+
+
+def document(upgrade: PreparedUpgrade, took: Durations) -> schema.UpgradePlan:
+    """Return the JSON document of `upgrade plan`."""
+    return build(
+        schema.UpgradePlan,
+        upgrade,
+        current=str(upgrade.current),
+        hops=[schema.HopShape(str(h.to), h.workers) for h in upgrade.hops],
+        strategy_why=upgrade.why,
+        services=services.document(upgrade.services),
+        etcd_hops=[str(version) for version in upgrade.etcd],
+        findings=finding_list(upgrade.findings, upgrade.accepted),
+        steps=[
+            schema.PlannedStep(number, step.node, step.action, step.id, last_duration(step, upgrade.plan, took))
+            for number, wave in enumerate(upgrade.plan.waves, start=1)
+            for lane in wave.lanes
+            for step in lane.steps
+        ],
+        trial=trials.document(upgrade.trial),
+        hosts=systems.document(upgrade.work) if upgrade.work.targets else None,
+    )
+
+
+def waves(plan: Plan, took: Durations) -> list[str]:
+    """List all steps of a plan. Nodes with the same steps in a wave share a line."""
+    lines = []
+    for number, wave in enumerate(plan.waves, start=1):
+        groups: defaultdict[str, list[str]] = defaultdict(list)
+        for lane in wave.lanes:
+            groups[_describe_all(lane.steps, plan, took)].append(lane.node)
+        for steps, nodes in groups.items():
+            lines += wrapped(f"{number:>3}  {names(nodes)}: {steps}", 5)
+    return lines
+
+
+def _describe_all(steps: Sequence[Step[Any]], plan: Plan, took: Durations) -> str:
+    """List steps in order, with the conditional ones in parentheses."""
+    parts = []
+    for depends, group in groupby(steps, key=lambda step: bool(step.params.only_if)):
+        text = " → ".join(_describe(step, plan, took) for step in group)
+        parts.append(f"(if needed: {text})" if depends else text)
+    return " → ".join(parts)
+
+
+def _describe(step: Step[Any], plan: Plan, took: Durations) -> str:
+    text, mark = verb(step.action), step.id.partition(":")[2]
+    if step.action == "packages.prefetch" and not step.params.images:
+        text = "download packages"
+    elif step.action == "kubeadm.upgrade":
+        text = f"kubeadm upgrade {step.params.mode}"
+    elif step.action == "service.switch":
+        text = f"switch {mark} to {step.params.version}"
+    elif step.action == "hook.run":
+        text = f"{mark}-node hook"
+    seconds = last_duration(step, plan, took) or 0.0
+    return text if seconds < 1 else f"{text} ({elapsed(seconds)})"

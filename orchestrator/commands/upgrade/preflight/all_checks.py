@@ -1,0 +1,56 @@
+"""All preflight checks of an upgrade. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from orchestrator.accepting import accepted_names
+from orchestrator.commands.upgrade.preflight import addons as checks_addons
+from orchestrator.commands.upgrade.preflight import applications as checks_applications
+from orchestrator.commands.upgrade.preflight import cluster as checks_cluster
+from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
+from orchestrator.commands.upgrade.preflight import settings as checks_settings
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.findings import Finding, worst_first
+
+_CHECKS = (
+    *checks_cluster.CHECKS,
+    *checks_hosts.CHECKS,
+    *checks_settings.CHECKS,
+    *checks_addons.CHECKS,
+    *checks_applications.CHECKS,
+)
+#: Our checks that can report an error. docs/reference/checks.md describes them.
+ACCEPTABLE = (
+    "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
+    "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
+    "EtcdHealth", "EtcdMemberUnknown", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
+    "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
+    "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled",
+    "NotPackaged", "OtherAuthority", "PackageLock", "Packaged", "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis",
+    "RemovedFeatureGates", "RemovedFlags", "Repository", "ServiceDown", "SharedProgram", "ShutdownBlocked",
+    "ShutdownPlanned", "Skew", "StrayManifest", "SwapOn", "SwapReturns", "SystemVerification", "UnfinishedPackages",
+    "UnitChanged", "UnreadableObjects", "WouldNotStart",
+)  # fmt: skip
+
+
+def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
+    """Return the checks that `--accept` names, without `ApplicationsAtRisk`, which drains handle.
+
+    Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
+    """
+    typed = [item.strip() for value in values or () for item in value.split(",") if "=" not in item]
+    names = accepted_names(values, (*typed, *ACCEPTABLE, AT_RISK), limited=(AT_RISK,))
+    return tuple(name for name in names if name != AT_RISK)
+
+
+def findings(situation: Situation) -> tuple[Finding, ...]:
+    """Run all checks."""
+    return worst_first(finding for check in _CHECKS for finding in check(situation))
+
+
+#: Findings that may hide a newer version: with nothing to do, only these count.
+HIDING = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
+#: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
+ALWAYS = HIDING | {AT_RISK}

@@ -1,0 +1,73 @@
+"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from orchestrator import suggest
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.forecast.facts import ApplicationForecast, Fate, Verdict
+from orchestrator.maintenance.forecast.output import refusal
+from orchestrator.text import names
+
+_RISK = "would block a drain or lose data"
+#: The warnings: check, verdicts, what happens to the workloads, and the hint.
+_WARNINGS = (
+    (AT_RISK, (Verdict.LOST, Verdict.NEVER), _RISK, "you have accepted this with --accept or --force"),
+    ("ApplicationsUnknown", (Verdict.UNKNOWN,), "may not be rescheduled", "watch them during the upgrade"),
+    ("ApplicationsWait", (Verdict.WAITS,), "will delay a drain", "make sure that --drain-timeout is long enough"),
+    ("ApplicationsDown", (Verdict.DOWN,), "will have downtime", "add replicas on other nodes, or warn their users"),
+)
+
+
+def applications(situation: Situation) -> Iterator[Finding]:
+    """Find workloads that block the upgrade, delay it, or will have downtime."""
+    forecast = situation.forecast
+    if stopping := [each for each in forecast.applications if each.stops]:
+        yield _finding(AT_RISK, Severity.FORBIDDEN, stopping, _RISK, refusal(forecast)[1])
+    # Workloads with pods that a drain refuses to evict are reported as PodsRefused.
+    others = [each for each in forecast.applications if not each.stops and not each.refusals]
+    for check, verdicts, what, remedy in _WARNINGS:
+        if found := [each for each in others if each.fate.verdict in verdicts]:
+            yield _finding(check, Severity.WARNING, found, what, remedy)
+    for note in forecast.notes:
+        remedy = f"to check your permissions: {suggest.orchestrator('doctor')}"
+        yield Finding("ForecastIncomplete", Severity.NOTE, CLUSTER, note, remedy)
+
+
+def _finding(check: str, severity: Severity, found: Sequence[ApplicationForecast], what: str, remedy: str) -> Finding:
+    workloads = tuple(each.name for each in found)
+    text = f"workloads that {what}: {names(workloads)}"
+    detail = "\n".join(f"{each.name}: {each.fate.verdict.shown}: {each.fate.why}" for each in found)
+    return Finding(check, severity, CLUSTER, text, remedy, detail, workloads)
+
+
+def room(situation: Situation) -> Iterator[Finding]:
+    """Find pods that cannot be scheduled elsewhere while their node is drained."""
+    if situation.at_once:
+        return  # that is nearly all pods, and no surprise
+    pending: defaultdict[str, list[Fate]] = defaultdict(list)
+    for fate in (fate for each in situation.forecast.applications for fate in each.fates):
+        if fate.pending and fate.verdict is not Verdict.STAYS:
+            pending[fate.node].append(fate)
+    for node, fates in pending.items():
+        if stuck := [fate for fate in fates if not fate.lacks]:
+            text = f"{_so_many(stuck)} cannot run on any other node: {names(sorted(fate.name for fate in stuck))}"
+            remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
+            yield Finding("NowhereToGo", Severity.WARNING, node, text, remedy)
+        if short := [fate for fate in fates if fate.lacks]:
+            listed = sorted(f"{fate.name} ({', '.join(fate.lacks)})" for fate in short)
+            text = f"{_so_many(short)} will not fit on any other node: {names(listed)}"
+            remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
+            yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
+
+
+def _so_many(fates: Sequence[Fate]) -> str:
+    return f"{'up to ' if any(fate.verdict is Verdict.UNKNOWN for fate in fates) else ''}{len(fates)} of its pods"
+
+
+#: The checks of this module, for `all_checks`.
+CHECKS = (applications, room)

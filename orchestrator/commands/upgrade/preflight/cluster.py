@@ -1,0 +1,362 @@
+"""Preflight checks of the cluster: API servers, nodes, etcd, version skew, pods. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
+from orchestrator.commands.upgrade.preflight import stale_members
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.kube.model import Pod
+from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
+from orchestrator.maintenance.etcd import members
+from orchestrator.maintenance.eviction.filters import Reason
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.text import NAMES, size
+from orchestrator.text import names as named
+
+#: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
+QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95
+#: The first version of Kubernetes whose kubeadm installs etcd 3.6.
+ETCD_36_SINCE = (1, 34)
+#: The components that packages install.
+PACKAGED = ("kubelet", "kubectl")
+
+
+# ---- API servers and nodes ------------------------------------------------------------------------------------------
+
+
+def servers(situation: Situation) -> Iterator[Finding]:
+    """Check the API server on each control plane node."""
+    planes = situation.planes
+    for host in planes:
+        if problem := situation.api_problems.get(host.node, "it was not checked"):
+            text = f"the API server is not healthy: {problem}"
+            remedy = (
+                f"run on {host.node}: `crictl ps -a --name kube-apiserver`\n"
+                "and: `kubectl --kubeconfig=/etc/kubernetes/admin.conf get --raw '/readyz?verbose'`"
+            )
+            yield Finding("ApiServer", Severity.FORBIDDEN, host.node, text, remedy)
+    unreachable = any(node.control_plane and node.name in situation.unreachable for node in situation.nodes)
+    if len(planes) == 1 and not unreachable and planes[0].node in situation.upgrading and situation.hops:
+        times = "" if len(situation.hops) == 1 else f", {len(situation.hops)} times"
+        # Measured on hosts with two cores.
+        text = f"this is the only control plane node: expect 15-45s of API downtime{times}; pods keep running"
+        yield Finding("SingleControlPlane", Severity.NOTE, planes[0].node, text, "warn users of the API")
+
+
+def nodes(situation: Situation) -> Iterator[Finding]:
+    """Find nodes that are not ready, or cordoned."""
+    for node in situation.nodes:
+        upgraded = node.name in situation.upgrading
+        if not node.ready:
+            text = f"the node is not Ready ({node.ready_reason or 'no reason given'})"
+            remedy = f"check `{suggest.kubectl('describe node', node.name)}`, and `journalctl -u kubelet` on the node"
+            yield Finding("NodesReady", Severity.ERROR if upgraded else Severity.WARNING, node.name, text, remedy)
+        if node.unschedulable and upgraded:
+            text = "the node is cordoned, and will stay cordoned after the upgrade"
+            remedy = f"to uncordon it: {suggest.kubectl('uncordon', node.name)}"
+            yield Finding("Cordoned", Severity.NOTE, node.name, text, remedy)
+
+
+# ---- etcd -----------------------------------------------------------------------------------------------------------
+
+
+def etcd(situation: Situation) -> Iterator[Finding]:
+    """Check members, quorum, alarms, sizes and versions."""
+    facts, planes = situation.etcd, situation.planes
+    static = any("etcd" in host.manifests for host in planes)
+    if not facts.members:
+        if static:
+            text = "etcd runs on the control plane nodes, but no member responds"
+            remedy = "run on a control plane node: `crictl ps -a --name etcd`"
+            yield Finding("EtcdHealth", Severity.FORBIDDEN, CLUSTER, text, remedy)
+        elif planes:
+            text = "etcd is external, so it will not be checked, backed up or upgraded"
+            remedy = f"check etcd, then take a snapshot on {planes[0].node}:\n`{_snapshot_command(planes[0])}`"
+            yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
+        return
+    for alarm in facts.alarms:
+        remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
+        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
+    for trouble in members.find_problems(facts):
+        remedy = f"repair that member first; check its log with `crictl logs`, and run:\n{_etcdctl(planes)} member list"
+        if lost := next((m for m in facts.members if not m.started and m.label in trouble), None):
+            urls = ", ".join(lost.peer_urls)
+            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(planes)} member remove {lost.id:x}"
+        yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {trouble}", remedy)
+    yield from _etcd_sizes(situation)
+    if static:
+        yield from _quorum(situation)
+        yield from _etcd_versions(situation)
+    elif planes:
+        text = "etcd is not a static pod, so it will not be backed up or upgraded"
+        remedy = f"take a snapshot first: {suggest.orchestrator('etcd backup')}"
+        yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
+
+
+def _etcdctl(planes: Sequence[HostFacts]) -> str:
+    """Return a command that runs etcdctl in an etcd pod, with the flags of its manifest."""
+    host = next((host for host in planes if "etcd" in host.manifests), None)
+    if host is None:
+        return "etcdctl"
+    in_pod = suggest.kubectl("-n kube-system exec", f"etcd-{host.node}")
+    return f"{in_pod} -- {etcdctl_with_tls(host.manifests['etcd'].flag)}"
+
+
+def etcdctl_with_tls(etcd_flag: Callable[[str], str | None]) -> str:
+    """Return `etcdctl` with the certificates of a member. `etcd_flag` looks up one of the member's flags."""
+    flags = {"cacert": "trusted-ca-file", "cert": "cert-file", "key": "key-file"}
+    options = [f"--{name}={value}" for name, flag in flags.items() if (value := etcd_flag(flag))]
+    return " ".join(["etcdctl", *options])
+
+
+def _snapshot_command(host: HostFacts) -> str:
+    """Return a command that takes a snapshot from `host`, with the flags of its API server."""
+    # Source: etcdctl takes a snapshot of the first endpoint only.
+    server = host.manifests.get("kube-apiserver")
+    flags = {"endpoints": "etcd-servers", "cacert": "etcd-cafile", "cert": "etcd-certfile", "key": "etcd-keyfile"}
+    values = {name: server.flag(flag).partition(",")[0] if server else "" for name, flag in flags.items()}
+    options = " ".join(f"--{name}={value}" for name, value in values.items() if value)
+    return f"etcdctl {options} snapshot save pre-upgrade.db"
+
+
+def _quorum(situation: Situation) -> Iterator[Finding]:
+    """Check that etcd keeps its quorum while one member restarts, because the upgrade restarts each one."""
+    facts = situation.etcd
+    voters = {m.id for m in facts.members if not m.learner}
+    healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint, "it was not asked") == ""}
+    problem = members.may_stop_one(facts.members, healthy)
+    if not problem or (len(voters) == 1 and voters <= healthy):
+        return  # the finding SingleControlPlane covers a single member
+    if voters <= healthy:  # two members: the API is down while one of them restarts, and nothing breaks
+        remedy = "add a third control plane node, or expect a minute of API downtime for each of the two"
+        yield Finding("EtcdQuorum", Severity.ERROR, CLUSTER, problem, remedy)
+    else:
+        health = f"{_etcdctl(situation.planes)} endpoint health --cluster"
+        remedy = f"repair all members before the upgrade; to check them:\n{health}"
+        yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, remedy)
+
+
+def _etcd_sizes(situation: Situation) -> Iterator[Finding]:
+    flags = [h.manifests["etcd"].flag("quota-backend-bytes") for h in situation.planes if "etcd" in h.manifests]
+    flag_bytes = max((int(flag) for flag in flags if flag.isdigit()), default=0)
+    for status in situation.etcd.statuses:
+        quota_bytes = status.quota_bytes or flag_bytes or members.QUOTA_BYTES
+        share = status.db_size_bytes / quota_bytes
+        if share >= QUOTA_WARNING:
+            severity = Severity.ERROR if share >= QUOTA_ERROR else Severity.WARNING
+            text = (
+                f"the database of {status.endpoint} is {size(status.db_size_bytes)}, {share:.0%} of its quota of "
+                f"{size(quota_bytes)}; {size(status.in_use_bytes)} is in use"
+            )
+            remedy = "run `etcdctl defrag` on one member at a time, or raise --quota-backend-bytes"
+            yield Finding("EtcdSize", severity, CLUSTER, text, remedy)
+
+
+def hosts_to_check_for_stale_members(situation: Situation) -> tuple[str, ...]:
+    """Return the hosts with an etcd static pod, if kubeadm would take an affected etcd to 3.6."""
+    if situation.target is None or situation.target.line < ETCD_36_SINCE:
+        return ()
+    if not stale_members.members_to_check(situation.etcd):
+        return ()
+    return tuple(host.node for host in situation.planes if "etcd" in host.manifests)
+
+
+def _etcd_versions(situation: Situation) -> Iterator[Finding]:
+    if hosts_to_check_for_stale_members(situation):
+        # Source: kubeadm 1.33 installs etcd 3.5.21 or later (`constants.go`).
+        patch_upgrade = str(suggest.orchestrator("upgrade apply --to 1.33"))
+        commands = stale_members.RepairCommands(_etcdctl(situation.planes), patch_upgrade)
+        yield from stale_members.findings(situation.etcd, situation.membership, commands)
+
+
+# ---- version skew ---------------------------------------------------------------------------------------------------
+
+#: (node, component) -> its version.
+_Parts = dict[tuple[str, str], Component]
+
+
+def skew(situation: Situation) -> Iterator[Finding]:
+    """Apply the version skew policy to the cluster as it is, and after each stage of the plan."""
+    now = _parts_now(situation)
+    present, stages = _violations(now), list(_stages(situation, now))
+    oldest = min((p.version.line for p in now.values() if p.component == "kube-apiserver"), default=(0, 0))
+    remaining = {(v.part.node, v.part.component) for v in (_violations(stages[-1][1]) if stages else present)}
+    for violation in present:
+        part, severity = violation.part, _severity(violation, Severity.ERROR)
+        remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
+        if (
+            part.component == "kube-proxy"
+            and part.version.line > oldest
+            and (part.node, part.component) not in remaining
+        ):
+            # This is the normal state after a rollback, and must not block the next upgrade.
+            severity, remedy = Severity.WARNING, "this upgrade resolves the skew"
+        yield Finding("Skew", severity, part.node, str(violation), remedy)
+    reported = {(v.part.node, v.part.component, v.allowed) for v in present}
+    for stage, parts in stages:
+        for violation in _violations(parts):
+            key = (violation.part.node, violation.part.component, violation.allowed)
+            if key not in reported:
+                reported.add(key)
+                remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
+                severity = _severity(violation, Severity.FORBIDDEN)
+                yield Finding("SkewOnTheWay", severity, violation.part.node, f"{stage}: {violation}", remedy)
+
+
+def _severity(violation: Violation, severity: Severity) -> Severity:
+    """Return a warning for kubectl: it breaks nothing unless somebody uses it on that host."""
+    return Severity.WARNING if violation.part.component == "kubectl" else severity
+
+
+def _parts_now(situation: Situation) -> _Parts:
+    """Return what runs. For an unreachable host, use the kubelet version that the API reports."""
+    parts = [part for host in situation.hosts.values() for part in _host_parts(host)]
+    unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
+    kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
+    parts += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
+    return {(part.node, part.component): part for part in parts}
+
+
+def _stages(situation: Situation, parts: _Parts) -> Iterator[tuple[str, _Parts]]:
+    """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
+    # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
+    all_planes = {host.node for host in situation.planes} <= set(situation.upgrading)
+    for hop in situation.hops:
+        for host in (h for h in situation.touched if h.control_plane):
+            parts = _upgraded(parts, hop.to, {host.node}, CONTROL_PLANE)
+            yield f"with the control plane on {host.node} at {hop.to}", parts
+            parts = _upgraded(parts, hop.to, {host.node}, PACKAGED)
+            yield f"with the kubelet on {host.node} at {hop.to}", parts
+        if all_planes:
+            parts = _upgraded(parts, hop.to, set(situation.hosts), ("kube-proxy",))
+            yield f"with kube-proxy at {hop.to}", parts
+        if hop.workers:
+            workers = {h.node for h in situation.touched if not h.control_plane}
+            parts = _upgraded(parts, hop.to, workers, PACKAGED)
+            yield f"with the workers at {hop.to}", parts
+
+
+def _upgraded(parts: _Parts, to: Version, nodes: set[str], components: tuple[str, ...]) -> _Parts:
+    """Return the parts with these components at `to`, or newer if they are newer already."""
+    return {
+        (node, component): Component(
+            component, node, max(part.version, to) if node in nodes and component in components else part.version
+        )
+        for (node, component), part in parts.items()
+    }
+
+
+def _violations(parts: _Parts) -> tuple[Violation, ...]:
+    """Return violations of the policy, except components that are only newer than another node's API server."""
+    # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
+    # and its documentation upgrades one control plane after another.
+    own = {part.node: part.version for part in parts.values() if part.component == "kube-apiserver"}
+    oldest = min(own.values(), default=None)
+    return tuple(
+        v
+        for v in violations(tuple(parts.values()))
+        if v.part.component == "kube-apiserver"
+        or oldest is None
+        or not (v.part.node in own and oldest.line < v.part.version.line <= own[v.part.node].line)
+    )
+
+
+def _host_parts(host: HostFacts) -> Iterator[Component]:
+    """Return what runs on a host. A static pod that does not run counts with the version of its manifest."""
+    manifests = {name: manifest.version for name, manifest in host.manifests.items()}
+    versions = {name: host.components.get(name) or manifests.get(name) for name in CONTROL_PLANE}
+    kubectl = host.packages.get("kubectl")
+    versions |= {"kubelet": host.running or host.kubelet, "kube-proxy": host.proxy}
+    versions["kubectl"] = kubectl.version if kubectl else None
+    return (Component(component, host.node, version) for component, version in versions.items() if version)
+
+
+def kubelets(situation: Situation) -> Iterator[Finding]:
+    """Find kubelets of several minor versions, and those that were installed but not restarted."""
+    by_minor: defaultdict[str, list[str]] = defaultdict(list)
+    for host in situation.hosts.values():
+        if running := host.running or host.kubelet:
+            by_minor[minor(running)].append(host.node)
+        if host.running and host.kubelet and (host.replaced or host.running != host.kubelet):
+            text = f"kubelet {host.kubelet} is installed, but {host.running} is still running"
+            remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
+            yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
+    if len(by_minor) > 1:
+        versions = "; ".join(f"{version}: {named(names)}" for version, names in sorted(by_minor.items()))
+        text = f"the kubelets have different minor versions: {versions}"
+        yield Finding("MixedVersions", Severity.NOTE, CLUSTER, text, "")
+
+
+# ---- pods -----------------------------------------------------------------------------------------------------------
+
+
+def pods(situation: Situation) -> Iterator[Finding]:
+    """Find PDBs that allow no evictions, pods that a drain refuses, and workloads with one replica."""
+    moving = [p for p in situation.pods if p.node in situation.upgrading and not p.finished and not p.mirror]
+    blocking = [
+        f"{b.key} ({b.healthy} ready, {b.needed} needed)"
+        for b in situation.budgets
+        if b.allowed <= 0 and any(b.covers(p) for p in moving)
+    ]
+    if blocking:
+        text = f"PDBs that currently allow no evictions: {named(blocking)}"
+        remedy = "add replicas or relax the PDB; otherwise the drain waits until it times out"
+        if situation.at_once:
+            text += "; all-at-once ignores PDBs and deletes their pods"
+            remedy = "use --strategy rolling, which respects PDBs"
+        yield Finding("NoDisruptionAllowed", Severity.WARNING, CLUSTER, text, remedy)
+    yield from _at_once(situation, moving)
+    for node, refused in sorted(situation.refused_pods.items()):
+        if refused:
+            yield _refused(node, dict(sorted(refused.items())))
+    single = [
+        f"{w.kind} {w.namespace}/{w.name}"
+        for w in situation.workloads
+        if w.wanted == 1 and w.controller is None and w.kind in ("Deployment", "StatefulSet")
+    ]
+    if single and situation.hops:
+        text = f"workloads with a single replica, which may be down while it is rescheduled: {named(single)}"
+        yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica to avoid that")
+
+
+def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
+    """Find workloads that lose all of their pods when all workers are drained together."""
+    if not situation.at_once or not situation.hops:
+        return
+    planes = {host.node for host in situation.planes}
+    leaving = {name for name in situation.upgrading if name not in planes} or set(situation.upgrading[:1])
+    owners = {(w.kind, w.namespace, w.name): w.controller for w in situation.workloads}
+
+    def workload(pod: Pod) -> str:
+        if pod.controller is None:
+            return f"Pod {pod.key}"
+        owner = owners.get((pod.controller.kind, pod.namespace, pod.controller.name)) or pod.controller
+        return f"{owner.kind} {pod.namespace}/{owner.name}"
+
+    moved = [p for p in moving if p.controller is None or p.controller.kind != "DaemonSet"]
+    staying = {workload(p) for p in situation.pods if p.node not in leaving and p.node and p.ready}
+    down = sorted({workload(p) for p in moved if p.node in leaving} - staying)
+    effect = f"these workloads will be down: {named(down)}" if down else "every workload keeps some pods"
+    text = f"drained at the same time, ignoring PDBs: {named(sorted(leaving))}; {effect}"
+    detail = "\n".join(down) if len(down) > NAMES else ""
+    yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
+
+
+def _refused(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
+    """Return the finding for pods that would block a node's drain, with the flags or fixes that unblock it."""
+    listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
+    reasons = [reason for reasons in refused.values() for reason in reasons]
+    flags = sorted({reason.flag for reason in reasons if reason.flag})
+    remedies = [f"add {' '.join(flags)}"] if flags else []
+    remedies += dict.fromkeys(each.remedy or "move or delete these pods manually" for each in reasons if not each.flag)
+    text = f"{len(listed)} of its pods would block the drain: {named(listed)}"
+    return Finding("PodsRefused", Severity.FORBIDDEN, node, text, "\n".join(remedies), "\n".join(listed))
+
+
+#: The checks of this module, for `all_checks`.
+CHECKS = (servers, nodes, etcd, skew, kubelets, pods)

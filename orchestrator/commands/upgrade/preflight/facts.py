@@ -1,0 +1,111 @@
+"""What the preflight checks read, and what they report. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from orchestrator.maintenance.findings import Finding
+
+if TYPE_CHECKING:
+    from orchestrator.cluster.facts.host import HostFacts
+    from orchestrator.cluster.facts.kubeadm import PreflightError
+    from orchestrator.cluster.facts.packages import AvailablePackages
+    from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
+    from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
+    from orchestrator.kube.versions import UpgradePath, Version
+    from orchestrator.maintenance.etcd.members import EtcdFacts, Member
+    from orchestrator.maintenance.eviction.filters import Reason
+    from orchestrator.maintenance.forecast.facts import NodeForecast
+
+
+@dataclass(frozen=True, slots=True)
+class Membership:
+    """The two copies of the member list that one etcd member keeps."""
+
+    member_id: int
+    active: tuple[Member, ...]  # the list that the member uses now
+    stored: tuple[Member, ...]  # the list in its v3 database
+    removed_ids: frozenset[int] = frozenset()  # members that its v3 database lists as removed
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipSurvey:
+    """The membership data of the etcd members. Empty unless the upgrade takes an affected etcd to 3.6."""
+
+    by_host: Mapping[str, Membership] = field(default_factory=dict)
+    failures: Mapping[str, str] = field(default_factory=dict)  # host -> why its data could not be read
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """The cluster and its hosts before an upgrade, and what the plan does to them."""
+
+    nodes: tuple[Node, ...]
+    hosts: Mapping[str, HostFacts]  # node -> facts of its host, if it is reachable
+    etcd: EtcdFacts
+    api_problems: Mapping[str, str]  # control plane -> what is wrong with its API server; "" if nothing is
+    #: Node -> minor version, as `1.37` -> what the repository of that version offers.
+    available: Mapping[str, Mapping[str, AvailablePackages]]
+    #: Node -> errors of kubeadm's preflight, and why it could not run; "" if it ran.
+    kubeadm_checks: Mapping[str, tuple[tuple[PreflightError, ...], str]]
+    manifest_diffs: Mapping[str, str]  # control plane -> the diff of manually edited manifests; "" if there is none
+    pods: tuple[Pod, ...]
+    budgets: tuple[Budget, ...]
+    workloads: tuple[Workload, ...]
+    forecast: NodeForecast  # what the drains of the plan do to each application
+    #: Node -> pod -> why the plan's drain would refuse the pod.
+    refused_pods: Mapping[str, Mapping[str, tuple[Reason, ...]]]
+    #: `GROUP/VERSION/RESOURCE@RELEASE` that clients requested, with the release that removes it, if that is known. The
+    #: core group is empty. None if this user may not read it.
+    deprecated_requests: tuple[str, ...] | None
+    configuration: str  # kubeadm's ClusterConfiguration, as YAML
+    hops: UpgradePath
+    upgrading: tuple[str, ...]  # nodes to upgrade
+    now: float  # seconds since the epoch
+    #: Control plane -> images that the first hop needs.
+    needed_images: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    imported_images: frozenset[str] = frozenset()  # images that the plan sends from `--files`
+    #: Control plane -> why these images could not be listed.
+    unlisted_images: Mapping[str, str] = field(default_factory=dict)
+    #: Who wrote objects in API versions that the upgrade removes. None if this user may not read it.
+    removed_api_uses: tuple[FieldManagerUse, ...] | None = ()
+    #: The cluster's kubelet configuration, as YAML; "" without one, None if this user may not read it.
+    kubelet: str | None = ""
+    proxy: str | None = ""  # the configuration of kube-proxy, likewise
+    #: Kinds of objects that the new version cannot read, and their number. None if this user may not read it.
+    unreadable_objects: tuple[tuple[RemovedFeature, int], ...] | None = ()
+    #: Node -> why its host is unreachable, and a hint.
+    unreachable: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    missing_minor: str = ""  # the next minor version, if no repository offers it; else ""
+    at_once: bool = False  # all workers are out of service together, and drains ignore PDBs
+    #: Control plane -> why its manifests could not be compared, or not all of them.
+    not_compared: Mapping[str, str] = field(default_factory=dict)
+    #: Control plane -> the wrong data directory that kubeadm would start etcd on, and a hint.
+    misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    readiness: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
+    addons: str = ""  # the output of `queries.ADDONS`; "" if no control plane node is upgraded or reachable
+    renews: bool = True
+    skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
+    importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
+    #: Control plane node, or `CLUSTER` -> the later health checks that are already failing.
+    failing_gates: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: Node -> seconds that its clock is ahead of this machine's.
+    clocks: Mapping[str, float] = field(default_factory=dict)
+    membership: MembershipSurvey = field(default_factory=MembershipSurvey)
+
+    @property
+    def target(self) -> Version | None:
+        """The last version of the plan; None if there is nothing to do."""
+        return self.hops[-1].to if self.hops else None
+
+    @property
+    def touched(self) -> tuple[HostFacts, ...]:
+        """Hosts to upgrade."""
+        return tuple(self.hosts[name] for name in self.upgrading if name in self.hosts)
+
+    @property
+    def planes(self) -> tuple[HostFacts, ...]:
+        """The hosts of all control plane nodes."""
+        return tuple(host for host in self.hosts.values() if host.control_plane)

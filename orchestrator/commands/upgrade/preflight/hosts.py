@@ -1,0 +1,360 @@
+"""Preflight checks of hosts: packages, disks, kubeadm's own checks, certificates, clocks. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from statistics import median_low
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.emulation import running_trial
+from orchestrator.cluster.facts.kubeadm import BACKUPS, SYSTEM_VERIFICATION, Certificate
+from orchestrator.cluster.facts.limits import (
+    CA_EXPIRY_WARNING_S,
+    CERTIFICATE_EXPIRY_WARNING_S,
+    CLOCK_ERROR_S,
+    CLOCK_WARNING_S,
+)
+from orchestrator.cluster.facts.packages import KUBERNETES, AvailablePackages
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.kube.versions import minor
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
+from orchestrator.text import elapsed, size
+from orchestrator.text import names as named
+
+#: kubeadm's copies of manifests and of the kubelet's configuration, without the data of etcd.
+COPIES_BYTES = 200_000_000
+#: Packages, before and after they are unpacked.
+PACKAGES_BYTES = 500_000_000
+#: Control plane images, packed and unpacked, for each version.
+IMAGES_BYTES = 1_000_000_000
+CONTAINERD_DATA = "/var/lib/containerd"
+
+#: Source: Kubespray, `roles/kubernetes/node/templates/kubelet.env.v1beta1.j2`.
+KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
+
+#: Where packages are downloaded to, and the command that deletes them.
+_CACHES = {
+    "apt": ("/var/cache/apt/archives", "`apt-get clean` and "),
+    "dnf": ("/var/cache/dnf", "`dnf clean packages` and "),
+}
+_FINISH = {"apt": "dpkg --configure -a && apt-get --fix-broken install", "dnf": "dnf remove --duplicates"}
+_NO_REPOSITORY = AvailablePackages({}, "no Kubernetes repository is configured")
+
+
+def known(situation: Situation) -> Iterator[Finding]:
+    """Find unreachable hosts."""
+    planes = {node.name for node in situation.nodes if node.control_plane}
+    answering = [name for name in situation.upgrading if name not in situation.unreachable]
+    for name, (reason, hint) in sorted(situation.unreachable.items()):
+        upgraded, severity, remedy = name in situation.upgrading, Severity.FORBIDDEN, hint
+        text = f"cannot check the host: {reason}"
+        if name in planes:
+            text += "; all control plane nodes must be checked, because no kubelet may be newer than an API server"
+        elif upgraded:
+            if answering:
+                remedy += f"\nor upgrade the other nodes: --skip-node {name}"
+        else:
+            severity = Severity.WARNING
+            text += "; this upgrade does not touch it"
+        yield Finding("HostUnknown", severity, name, text, remedy)
+
+
+# ---- packages -------------------------------------------------------------------------------------------------------
+
+
+def repositories(situation: Situation) -> Iterator[Finding]:
+    """Check that each host's repository is reachable, is signed, and has the version of each hop."""
+    for hop in situation.hops:
+        lacking = []
+        for host in situation.touched:
+            if not hop.workers and not host.control_plane:
+                continue  # the worker skips this hop
+            available = situation.available.get(host.node, {}).get(minor(hop.to), _NO_REPOSITORY)
+            if available.error and available is not _NO_REPOSITORY:
+                yield unusable_repository(host, minor(hop.to), available, Severity.ERROR)
+            if hop.to not in available.versions:
+                lacking.append(f"{host.node} ({_offered(available)})")
+        if lacking:
+            text = f"Kubernetes {hop.to} is not available on {named(lacking)}"
+            remedy = (
+                f"make https://pkgs.k8s.io/core:/stable:/v{minor(hop.to)}/, or a mirror that has {hop.to}, "
+                "reachable from these nodes; the repository is set in /etc/apt/sources.list.d or /etc/yum.repos.d"
+            )
+            yield Finding("PackageVersion", Severity.FORBIDDEN, CLUSTER, text, remedy)
+    # If the next minor version's repository is unreachable, "nothing newer" would be a guess.
+    for host in situation.touched if situation.missing_minor else ():
+        available = situation.available.get(host.node, {}).get(situation.missing_minor, _NO_REPOSITORY)
+        if available.error and not available.absent:
+            severity = Severity.WARNING if situation.hops else Severity.ERROR
+            yield unusable_repository(
+                host, situation.missing_minor, available, severity, "; there may be a newer version"
+            )
+
+
+def _offered(available: AvailablePackages) -> str:
+    if available is _NO_REPOSITORY:
+        return available.error
+    parts = [f"{version} without {' and '.join(names)}" for version, names in sorted(available.lacking.items())[-3:]]
+    return f"available: {', '.join([*(str(v) for v in sorted(available.versions)[-3:]), *parts]) or 'nothing'}"
+
+
+def keys(situation: Situation) -> Iterator[Finding]:
+    """Find repository signing keys that expire soon. After that, apt refuses the repository."""
+    for host in situation.touched:
+        expires = {
+            path: at
+            for available in situation.available.get(host.node, {}).values()
+            for path, at in available.keys.items()
+        }
+        newest = max((hop.to for hop in situation.hops), default=host.server or host.kubelet)
+        yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
+
+
+def installed(situation: Situation) -> Iterator[Finding]:
+    """Find packages that are held, half installed or missing."""
+    for host in situation.touched:
+        if host.unfinished or not all(p.whole for p in host.packages.values()):
+            broken = [p.name for p in host.packages.values() if not p.whole]
+            what = host.unfinished.strip().partition("\n")[0] or named(broken)
+            text = f"{'rpm' if host.source == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
+            remedy = f"run on the node: `{_FINISH[host.source]}`"
+            yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.unfinished)
+        missing = [name for name in KUBERNETES[:2] if name not in host.packages]
+        if missing and host.source != "files":
+            text = f"not installed from a package: {' and '.join(missing)}"
+            remedy = (
+                f"run `{'dnf' if host.source == 'dnf' else 'apt-get'} install {' '.join(missing)}` for the running "
+                "version and remove the other binaries, or disable the Kubernetes repository and use --files"
+            )
+            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
+        if host.read_only:
+            text = f"{named(host.read_only)} cannot be replaced: the file system is read-only"
+            remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
+            yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
+        for program, path in sorted(host.other_programs.items()):
+            text = f"{path} is used instead of the package's /usr/bin/{program}, and would not be upgraded"
+            remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
+            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
+        if held := [p.name for p in host.packages.values() if p.held]:
+            text = f"held packages: {', '.join(held)}; they will be held again after the upgrade"
+            yield Finding("HeldPackages", Severity.NOTE, host.node, text, "")
+
+
+def ready(situation: Situation) -> Iterator[Finding]:
+    """Report what `system.readiness` found. `installed` reports half-installed packages."""
+    yield from (finding for finding in situation.readiness if finding.check != "UnfinishedPackages")
+
+
+def binaries(situation: Situation) -> Iterator[Finding]:
+    """Find hosts that lack a binary that the upgrade will call there."""
+    runtimes = {node.name: node.container_runtime for node in situation.nodes}
+    for host in situation.hosts.values() if situation.hops else ():
+        upgrades_static_pods = host.control_plane and host.node in situation.upgrading
+        if upgrades_static_pods and "kubectl" in host.missing_binaries:
+            text = "kubectl is not installed, and the upgrade needs it to read and change kubeadm's configuration"
+            remedy = f"install kubectl {host.server} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
+            yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
+        pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")  # else: Runtime
+        if "ctr" in host.missing_binaries and (pulls or host.node in situation.importing):
+            text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
+            remedy = f"install ctr on {host.node}, from the containerd package or archive"
+            yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
+
+
+def gates(situation: Situation) -> Iterator[Finding]:
+    """Report later health checks that are already failing."""
+    for where, problems in situation.failing_gates.items():
+        text = f"the upgrade would stop at a health check that is already failing: {'; '.join(problems)}"
+        remedy = f"fix this first, unless the upgrade is meant to fix it; see `{suggest.orchestrator('status')}`"
+        yield Finding("HealthCheck", Severity.ERROR, where, text, remedy)
+
+
+def kubespray(situation: Situation) -> Iterator[Finding]:
+    """Warn that Kubespray's inventory will still have the old version."""
+    if situation.target and any(host.layout.kubelet_config == KUBESPRAY_KUBELET_CONFIG for host in situation.touched):
+        version = str(situation.target).removeprefix("v")
+        text = "Kubespray set up this cluster. Its next run installs the version in its inventory, even an older one"
+        remedy = (
+            f"afterwards, set kube_version: {version} in the inventory. Or upgrade with Kubespray, which also "
+            "upgrades the network plugin, CoreDNS and containerd:\n"
+            f"`ansible-playbook upgrade-cluster.yml -b -i INVENTORY -e kube_version={version}`"
+        )
+        yield Finding("Kubespray", Severity.WARNING, CLUSTER, text, remedy)
+
+
+def images(situation: Situation) -> Iterator[Finding]:
+    """Find images that a control plane node has yet to pull."""
+    for name, wanted in sorted(situation.needed_images.items()):
+        there = situation.hosts[name].images | situation.imported_images
+        if missing := [image for image in wanted if image not in there]:
+            text = f"images to pull before any node is cordoned: {', '.join(missing)}"
+            if later := [str(hop.to) for hop in situation.hops[1:]]:
+                text += f"; the images for {', '.join(later)} are not known yet"
+            yield Finding("ImagesToPull", Severity.NOTE, name, text, "make sure that the node can reach its registry")
+    for name, reason in sorted(situation.unlisted_images.items()):
+        text = f"cannot list the images that the node needs: {reason}"
+        remedy = f"run `kubeadm config images list` on {name}; if that fails, the upgrade will fail to pull them"
+        yield Finding("ImagesUnknown", Severity.ERROR, name, text, remedy)
+
+
+# ---- disks ----------------------------------------------------------------------------------------------------------
+
+
+def disks(situation: Situation) -> Iterator[Finding]:
+    """Check the free space for packages, images and kubeadm's copies."""
+    for host in situation.touched:
+        needs = [("/", PACKAGES_BYTES, "binaries" if host.source == "files" else "packages")]
+        if host.source in _CACHES:
+            needs.append((_CACHES[host.source][0], PACKAGES_BYTES, "downloaded packages"))
+        if host.control_plane:
+            # Source: kubeadm copies the data directory before each upgrade of etcd, and never removes a copy.
+            data = sum(size_bytes for path, size_bytes in host.sizes_bytes.items() if path != BACKUPS)
+            copies = COPIES_BYTES + data * max(1, len(situation.hops))
+            directory = BACKUPS if BACKUPS in host.disks else "/etc/kubernetes"  # the first upgrade makes BACKUPS
+            needs.append((directory, copies, f"kubeadm's backups in {BACKUPS}"))
+            if any(image not in host.images for image in situation.needed_images.get(host.node, ())):
+                needs.append((CONTAINERD_DATA, IMAGES_BYTES * len(situation.hops), "images"))
+        free: dict[str, int] = {}
+        by_mount: defaultdict[str, list[tuple[int, str]]] = defaultdict(list)
+        for path, need, content in needs:  # directories of one file system share its free space
+            disk = host.disks.get(path) or host.disks.get("/")
+            mount = disk.mount if disk else "/"
+            free[mount] = disk.free_bytes if disk else 0
+            by_mount[mount].append((need, content))
+        for mount, parts in by_mount.items():
+            total = sum(need for need, _ in parts)
+            if free[mount] < total:
+                listed = ", ".join(f"{size(need)} for {content}" for need, content in parts)
+                text = f"{mount} has {size(free[mount])} free, but needs {size(total)}: {listed}"
+                clean = _CACHES.get(host.source, ("", ""))[1]
+                remedy = (
+                    f"free up space with {clean}`journalctl --vacuum-size=200M`, or delete old backups in {BACKUPS}"
+                )
+                yield Finding("DiskSpace", Severity.ERROR, host.node, text, remedy)
+
+
+# ---- kubeadm --------------------------------------------------------------------------------------------------------
+
+
+def kubeadm(situation: Situation) -> Iterator[Finding]:
+    """Report kubeadm's own preflight checks, and manifests that kubeadm would overwrite."""
+    for name in [host.node for host in situation.touched] if situation.hops else ():
+        errors, problem = situation.kubeadm_checks.get(name, ((), "the node was not checked"))
+        for error in errors:
+            if error.check == SYSTEM_VERIFICATION and situation.hosts[name].layout.container:
+                yield Finding(
+                    error.check, Severity.NOTE, name, error.text, "this is expected, because the node is a container"
+                )
+                continue
+            severity = Severity.ERROR if error.fatal else Severity.WARNING
+            remedy = f"fix this on {name}; it is one of kubeadm's own checks" if error.fatal else ""
+            yield Finding(error.check, severity, name, error.text, remedy)
+        if problem:
+            text = f"kubeadm's preflight checks could not run: {problem}"
+            remedy = f"run them on {name}: `kubeadm upgrade node phase preflight`"
+            yield Finding("KubeadmPreflight", Severity.ERROR, name, text, remedy)
+    for host in situation.touched:
+        for path in host.second_manifests:  # kubeadm would wait for a pod that the kubelet may not run
+            text = f"{path} duplicates another static pod manifest, and the kubelet may run either one"
+            remedy = (
+                f"move it away on {host.node}; the pod restarts if it was using this file:\n"
+                f"`mv '{path}' /etc/kubernetes/`"
+            )
+            yield Finding("StrayManifest", Severity.ERROR, host.node, text, remedy)
+    yield from _not_compared(situation)
+    for name, diff in sorted(situation.manifest_diffs.items()):
+        if diff and name in situation.upgrading:
+            lines = sum(1 for line in diff.splitlines() if line[:1] in "+-" and line[:3] not in ("+++", "---"))
+            text = f"kubeadm would overwrite manual edits of the static pod manifests ({lines} lines differ)"
+            remedy = (
+                "to keep them, use --patches, or move them to extraArgs:\n"
+                f"{suggest.kubectl('edit configmap kubeadm-config -n kube-system')}"
+            )
+            yield Finding("EditedManifests", Severity.ERROR, name, text, remedy, diff)
+
+
+def _not_compared(situation: Situation) -> Iterator[Finding]:
+    """Find manifests that could not be compared with what kubeadm would write."""
+    for host in (h for h in situation.touched if h.control_plane and situation.hops):
+        remedy = f"manual edits would be lost; look for them with `kubeadm upgrade diff {host.server}` on {host.node}"
+        if host.node in situation.not_compared:
+            text = f"cannot check the manifests for manual edits: {situation.not_compared[host.node]}"
+            yield Finding("ManifestsNotCompared", Severity.ERROR, host.node, text, remedy)
+        elif host.node not in situation.manifest_diffs:
+            text = f"the manifests were not checked for edits: kubeadm is {host.kubeadm}, the API server {host.server}"
+            yield Finding("ManifestsNotCompared", Severity.WARNING, host.node, text, remedy)
+
+
+# ---- certificates and clocks ----------------------------------------------------------------------------------------
+
+
+def certificates(situation: Situation) -> Iterator[Finding]:
+    """Find control plane certificates that have expired, or expire soon without being renewed."""
+    for host in situation.planes:
+        if host.certificates_unread:
+            text = f"cannot read the certificates' expiry dates: {host.certificates_unread}"
+            remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
+            yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
+        # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
+        on_trial = running_trial(host.manifests.values()) is not None  # finishing it changes the manifests
+        changes = host.node in situation.upgrading and any(on_trial or hop.to != host.server for hop in situation.hops)
+        for certificate in host.certificates:
+            # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
+            if not certificate.missing and certificate.expires is not None:
+                left_s = certificate.expires - situation.now
+                # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
+                skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
+                renewed = situation.renews and changes and not skipped
+                yield from _certificate(host.node, certificate, left_s, renewed=renewed)
+
+
+def _certificate(node: str, certificate: Certificate, left_s: float, *, renewed: bool) -> Iterator[Finding]:
+    """Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA."""
+    name = certificate.name
+    if certificate.is_ca:
+        check, soon_s, text = "Authority", CA_EXPIRY_WARNING_S, f"the CA {name}"
+        remedy = str(suggest.orchestrator("certificates replace-ca"))
+    else:
+        check, soon_s, text = "Certificate", CERTIFICATE_EXPIRY_WARNING_S, f"the certificate {name}"
+        remedy = str(suggest.orchestrator("certificates renew"))
+        if certificate.external:
+            remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
+    if left_s <= 0:
+        text += f" expired {-left_s / 86400:.0f} days ago"
+        yield Finding(f"{check}Ended", Severity.FORBIDDEN, node, text, remedy)
+    elif left_s < soon_s and (certificate.is_ca or certificate.external or not renewed):
+        text += f" expires in {left_s / 86400:.0f} days, and this upgrade does not renew it"
+        yield Finding(f"{check}Ends", Severity.WARNING, node, text, remedy)
+
+
+def clocks(situation: Situation) -> Iterator[Finding]:
+    """Compare all clocks, including this machine's, with their median. Certificates, tokens and leases need them."""
+    middle_s = median_low([0.0, *situation.clocks.values()])
+    hosts = [(name, "the clock", offset_s) for name, offset_s in sorted(situation.clocks.items())]
+    for where, clock, offset_s in [*hosts, (CLUSTER, "this machine's clock", 0.0)]:
+        distance_s = offset_s - middle_s
+        if abs(distance_s) > CLOCK_WARNING_S:
+            severity = Severity.ERROR if abs(distance_s) > CLOCK_ERROR_S else Severity.WARNING
+            text = f"{clock} is {elapsed(abs(distance_s))} {'ahead of' if distance_s > 0 else 'behind'} most others"
+            remedy = "synchronize it with `timedatectl set-ntp true` or `chronyc makestep`"
+            yield Finding("ClockSkew", severity, where, text, remedy)
+
+
+#: The checks of this module, for `all_checks`.
+CHECKS = (
+    known,
+    repositories,
+    keys,
+    installed,
+    ready,
+    binaries,
+    gates,
+    kubespray,
+    images,
+    disks,
+    kubeadm,
+    certificates,
+    clocks,
+)

@@ -1,0 +1,392 @@
+"""Preflight checks of settings: what the new version removed, and what its kubelet needs to start. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
+from typing import Any
+
+import yaml
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, Manifest
+from orchestrator.commands.upgrade.preflight import removed_apis
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature, flag_name
+from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+
+#: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
+KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
+#: kubeadm writes this file in each upgrade, and takes removed flags out.
+KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
+#: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
+KUBELET_MAP = suggest.kubectl("edit configmap kubelet-config -n kube-system")
+KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
+
+#: The flags that kubeadm gives etcd. The finding EtcdData covers the data directory.
+_ETCD_FLAGS = re.compile(
+    "--(name|data-dir|advertise-client-urls|listen-peer-urls|initial-advertise-peer-urls|initial-cluster|initial-cluster-state|"
+    "cert-file|key-file|trusted-ca-file|client-cert-auth|peer-cert-file|peer-key-file|peer-trusted-ca-file|"
+    "peer-client-cert-auth|snapshot-count|feature-gates|watch-progress-notify-interval|"
+    "experimental-initial-corrupt-check|experimental-watch-progress-notify-interval)"
+)
+_UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
+_FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
+#: Section of ClusterConfiguration -> component.
+_SECTIONS = {
+    "apiServer": "kube-apiserver",
+    "controllerManager": "kube-controller-manager",
+    "scheduler": "kube-scheduler",
+}
+
+
+# ---- flags and feature gates ----------------------------------------------------------------------------------------
+
+
+def kubelets(situation: Situation) -> Iterator[Finding]:
+    """Find flags and feature gates that keep the new kubelet from starting, and settings that the upgrade replaces."""
+    target = situation.target
+    if target is None:
+        return
+    for host in situation.touched:
+        places = _kubelet_flags(host)
+        for removed in removed_apis.flags(places, target):
+            where = places[removed.name]
+            if where == [KUBELET_ENV] and _cleaned(situation, host, removed.name):
+                continue
+            remedy = f"remove {removed.name} from {' and '.join(where)} on {host.node}"
+            yield _removed("RemovedFlags", host.node, "kubelet flag", removed, remedy)
+        if _kubelet_config(host) is None:
+            path = host.layout.kubelet_config
+            text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
+            yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"fix {path} on {host.node}")
+        yield from _kubelet_gates(situation, host, target)
+        if replaced := _replaced_settings(situation, host):
+            text = f"the upgrade will overwrite this node's kubelet settings with the cluster's: {', '.join(replaced)}"
+            remedy = f"to keep them, use --patches (target kubeletconfiguration), or run: {KUBELET_MAP}"
+            yield Finding("KubeletSettings", Severity.WARNING, host.node, text, remedy)
+
+
+def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> Iterator[Finding]:
+    """Find feature gates that keep the new kubelet from starting: in its configuration, and in its flags."""
+    configured = _next_kubelet_config(situation, host).get("featureGates") or {}
+    # The next start reads the files, which may have changed since the last one.
+    in_files = {path: _gates(_flags_in(host.files.get(path, ""))) for path in host.layout.kubelet_env_files}
+    in_flags = _gates(host.arguments)
+    for gates in in_files.values():
+        in_flags |= gates
+    for removed in removed_apis.gates({**configured, **in_flags}, target):
+        if removed.name in in_flags:
+            files = [path for path, gates in in_files.items() if removed.name in gates]
+            place = f"{' and '.join(files) or _UNIT} on {host.node}"
+        else:
+            place = _kubelet_config_place(host)
+        remedy = f"remove {removed.name} from {place}"
+        yield _removed("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
+
+
+def _reads_kubeadm_config(host: HostFacts) -> bool:
+    return host.layout.kubelet_config == KUBELET_CONFIG
+
+
+def _kubelet_config_place(host: HostFacts) -> str:
+    """Return where a setting has to be changed so that the host's kubelet has it after the upgrade."""
+    if _reads_kubeadm_config(host):
+        return f"the kubelet ConfigMap: {KUBELET_MAP}"
+    return f"{host.layout.kubelet_config} on {host.node}"
+
+
+def _cleaned(situation: Situation, host: HostFacts, flag: str) -> bool:
+    """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
+    version = removed_apis.CLEANED.get(flag)
+    return any(hop.to.line == version and (hop.workers or host.control_plane) for hop in situation.hops)
+
+
+def _replaced_settings(situation: Situation, host: HostFacts) -> list[str]:
+    """Return a host's own kubelet settings that the upgrade replaces, with both values."""
+    # Source: kubeadm, `postupgrade.go`, WriteKubeletConfigFiles: the file is written from the ConfigMap. kubeadm
+    # detects the resolver's configuration and the runtime's socket on each host.
+    now, then = _kubelet_config(host) or {}, _mapping(situation.kubelet or "") or {}
+    if not now or not then or not _reads_kubeadm_config(host):
+        return []
+    names = sorted((now.keys() | then.keys()) - {"resolvConf", "containerRuntimeEndpoint", "featureGates"})
+    return [f"{n} {now.get(n, 'unset')} -> {then.get(n, 'unset')}" for n in names if now.get(n) != then.get(n)]
+
+
+def proxies(situation: Situation) -> Iterator[Finding]:
+    """Find feature gates with which the new kube-proxy would not start."""
+    # Source: kubeadm does not change the ConfigMap; kube-proxy 1.36 exits with "unrecognized feature gate".
+    gates = (_mapping(situation.proxy or "") or {}).get("featureGates") or {}
+    for removed in removed_apis.gates(gates, situation.target) if situation.target else ():
+        remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
+        yield _removed("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
+
+
+def components(situation: Situation) -> Iterator[Finding]:
+    """Find flags, feature gates and API versions with which the new control plane would not start."""
+    target = situation.target
+    if target is None:
+        return
+    configuration = _mapping(situation.configuration) or {}
+    if not configuration:
+        text = "kubeadm's ClusterConfiguration is missing or invalid, and kubeadm cannot upgrade without it"
+        remedy = (
+            f"to inspect it: {suggest.kubectl('get configmap kubeadm-config -n kube-system -o yaml')}\n"
+            "to recreate it, run `kubeadm init phase upload-config` on a control plane node"
+        )
+        yield Finding("ClusterConfiguration", Severity.ERROR, CLUSTER, text, remedy)
+    for removed in removed_apis.gates(configuration.get("featureGates") or {}, target, kubeadm=True):
+        yield _removed("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
+    reported: set[tuple[str, str]] = set()
+    for section, component in _SECTIONS.items():
+        arguments = _extra_args((configuration.get(section) or {}).get("extraArgs"))
+        for check, kind, removed in _removed_from(component, arguments, target):
+            reported.add((component, removed.name))
+            yield _removed(check, CLUSTER, kind, removed, _remove_hint(removed))
+    for host in situation.touched:
+        for component in CONTROL_PLANE:
+            for check, kind, removed in _removed_from(component, _arguments(host.manifests.get(component)), target):
+                if (component, removed.name) not in reported:
+                    where = f"remove {removed.name} from /etc/kubernetes/manifests/{component}.yaml on {host.node}"
+                    yield _removed(check, host.node, kind, removed, where)
+
+
+def _remove_hint(removed: RemovedFeature) -> str:
+    return f"remove {removed.name} from the ClusterConfiguration: {KUBEADM_MAP}"
+
+
+def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[str, str, RemovedFeature]]:
+    """Return check, kind and name for each argument with which the component does not start at `target`."""
+    for removed in removed_apis.flags(arguments, target, component):
+        yield "RemovedFlags", f"{component} flag", removed
+    for removed in removed_apis.gates(_gates(arguments), target):
+        yield "RemovedFeatureGates", f"{component} feature gate", removed
+    # Source: k8s.io/apiserver, `server/resourceconfig`: an unknown API version keeps the API server from starting.
+    for removed in removed_apis.apis(_switches(arguments, "--runtime-config"), target):
+        yield "RemovedFlags", f"API version in --runtime-config of {component}", removed
+
+
+def _removed(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
+    text = f"{kind} {removed.name} was removed in {removed.since}, and the new version will not start with it"
+    if removed.locked is not None:
+        check, (value, other) = "LockedFeatureGates", ("true", "false") if removed.locked else ("false", "true")
+        text = f"{kind} {removed.name}={other} prevents the new version from starting"
+        text += f": it is locked to {value} since {removed.since}"
+    return Finding(check, Severity.ERROR, where, text, remedy)
+
+
+def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
+    """Return flag of the kubelet -> the files that set it, and the command line."""
+    places: dict[str, list[str]] = {}
+    for path in host.layout.kubelet_env_files:
+        for flag in _flags_in(host.files.get(path, "")):
+            places.setdefault(flag_name(flag), []).append(path)
+    for argument in host.arguments:
+        if argument.startswith("--"):
+            places.setdefault(flag_name(argument), [_UNIT])
+    return places
+
+
+def _flags_in(environment_file: str) -> list[str]:
+    lines = (line for line in environment_file.splitlines() if not line.lstrip().startswith("#"))
+    return _FLAG.findall("\n".join(lines))
+
+
+def _gates(arguments: Iterable[str]) -> dict[str, bool]:
+    return _switches(arguments, "--feature-gates")
+
+
+def _switches(arguments: Iterable[str], flag: str) -> dict[str, bool]:
+    """Return the names and values in a flag such as `--feature-gates=A=true,B=false`."""
+    values = [a.partition("=")[2] for a in arguments if flag_name(a) == flag]
+    pairs = (pair.partition("=") for value in values for pair in value.split(",") if pair)
+    return {name.strip(): value.strip().lower() in ("true", "t", "1") for name, _, value in pairs}
+
+
+def _arguments(manifest: Manifest | None) -> list[str]:
+    """Return a static pod's flags: kubeadm writes one per line."""
+    return re.findall(r"^\s*- [\"']?(--[^\s\"']+)", manifest.text if manifest else "", re.MULTILINE)
+
+
+def _extra_args(arguments: Any) -> list[str]:
+    """Return the flags of an `extraArgs`."""
+    # Source: `extraArgs` is a mapping in kubeadm.k8s.io/v1beta3, and a list of names and values in v1beta4.
+    if isinstance(arguments, dict):
+        return [f"--{name}={value}" for name, value in arguments.items()]
+    return [f"--{a.get('name')}={a.get('value')}" for a in arguments or () if isinstance(a, dict)]
+
+
+def _kubelet_config(host: HostFacts) -> Mapping[str, Any] | None:
+    """Return the kubelet's configuration; empty without one, None if it is not valid YAML."""
+    return _mapping(host.files.get(host.layout.kubelet_config, ""))
+
+
+def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, Any]:
+    """Return the configuration of the new kubelet: the cluster's if kubeadm will write it, else the host's own."""
+    of_cluster = _mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
+    return of_cluster or _kubelet_config(host) or {}
+
+
+@cache  # several checks read the same text, and most nodes have the same one
+def _mapping(text: str) -> Mapping[str, Any] | None:
+    try:
+        content = yaml.safe_load(text)
+    except yaml.YAMLError:
+        return None
+    return content if isinstance(content, dict) else None if content else {}
+
+
+# ---- etcd's manifest ------------------------------------------------------------------------------------------------
+
+
+def etcd(situation: Situation) -> Iterator[Finding]:
+    """Find flags that etcd has removed, and flags that were manually added to its manifest.
+
+    kubeadm writes the manifest of etcd without comparing it.
+    """
+    # Source: kubeadm 1.31 to 1.38, `getEtcdCommand`: its own flags, and those of ClusterConfiguration's extraArgs.
+    local = ((_mapping(situation.configuration) or {}).get("etcd") or {}).get("local") or {}
+    extra = dict.fromkeys(_extra_args(local.get("extraArgs")))
+    for removed in removed_apis.flags(extra, situation.target, "etcd") if situation.target else ():
+        yield _removed("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
+    configured = {flag_name(argument) for argument in extra}
+    for host in situation.touched if situation.hops else ():
+        arguments = _arguments(host.manifests.get("etcd"))
+        client_urls = next((a.partition("=")[2] for a in arguments if flag_name(a) == "--advertise-client-urls"), "")
+        # Flags whose value kubeadm sets alike in all clusters.
+        fixed = {
+            "--listen-client-urls": tuple(f"https://{ip}:2379,{client_urls}" for ip in ("127.0.0.1", "[::1]")),
+            "--listen-metrics-urls": tuple(f"http://{ip}:2381" for ip in ("127.0.0.1", "[::1]")),
+        }
+        others = [a for a in arguments if a not in extra]
+        edited = [a for a in others if flag_name(a) in configured or not _set_by_kubeadm(a, fixed)]
+        if edited:
+            text = f"kubeadm would overwrite manual edits of etcd.yaml: {', '.join(edited)}"
+            remedy = f"to keep them, add these flags to etcd.local.extraArgs:\n{KUBEADM_MAP}"
+            yield Finding("EditedManifests", Severity.ERROR, host.node, text, remedy, "\n".join(edited))
+
+
+def etcd_data(situation: Situation) -> Iterator[Finding]:
+    """Find etcd members that kubeadm would start on a stale data directory, which would lose all later changes."""
+    # Source: kubeadm 1.37, `performEtcdStaticPodUpgrade`: the manifest is rewritten for each version, with
+    # `etcd.local.dataDir`. Kubernetes' guide to restore etcd changes only the volume in the manifest.
+    for node, (text, remedy) in situation.misplaced_data.items() if situation.hops else ():
+        if node in situation.upgrading:
+            yield Finding("EtcdData", Severity.FORBIDDEN, node, text, remedy)
+
+
+def _set_by_kubeadm(argument: str, fixed: Mapping[str, tuple[str, ...]]) -> bool:
+    name, _, value = argument.partition("=")
+    return value in fixed[name] if name in fixed else bool(_ETCD_FLAGS.fullmatch(name))
+
+
+# ---- API versions ---------------------------------------------------------------------------------------------------
+
+
+def apis(situation: Situation) -> Iterator[Finding]:
+    """Find API versions that clients request, or objects were written in, and that were removed or will be."""
+    # Source: the API server's metric `apiserver_requested_deprecated_apis`. It does not identify the clients.
+    target = situation.target
+    if target is None:
+        return
+    hidden = {
+        "the deprecated APIs that clients request (/metrics of the API server)": situation.deprecated_requests,
+        "the API versions in which objects were written (list permission)": situation.removed_api_uses,
+        "the number of objects that the new version cannot read (/metrics)": situation.unreadable_objects,
+    }
+    for content in [content for content, facts in hidden.items() if facts is None]:
+        text = f"cannot check for removed APIs: you are not allowed to read {content}"
+        remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
+        yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
+    for kind, count in situation.unreadable_objects or ():
+        text = f"there are {count} {kind.name}, which {kind.since} cannot read"
+        delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
+        remedy = f"delete them now, and recreate them after the upgrade: {delete}"
+        yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
+    # Objects are served in other versions. The client that wrote them will write again.
+    for use in situation.removed_api_uses or ():
+        for removed in removed_apis.apis([use.api], target):
+            text = (
+                f"{use.manager or 'a client'} wrote {use.count} objects as {use.api}, which was removed in "
+                f"{removed.since}: {use.example}{' and others' if use.count > 1 else ''}"
+            )
+            remedy = f"change its manifests to {removed.instead or 'a version that is served'}"
+            yield Finding("WrittenInRemovedApis", Severity.WARNING, CLUSTER, text, remedy)
+    for request in situation.deprecated_requests or ():
+        yield _requested(request, target)
+
+
+def _requested(request: str, target: Version) -> Finding:
+    """Return the finding for an API that clients request: `GROUP/VERSION/RESOURCE@RELEASE`."""
+    name, _, release = request.removeprefix("/").rpartition("@")
+    removed = removed_apis.apis([name], target)
+    since = removed[0].since if removed else release
+    instead = removed[0].instead if removed else ""
+    remedy = f"use {instead or 'its newer version'}; to find the clients, search the audit log for k8s.io/deprecated"
+    version = parse(since)
+    if version is None:
+        text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
+        return Finding("DeprecatedApis", Severity.NOTE, CLUSTER, text, remedy)
+    if version.line <= target.line:
+        text = f"clients request {name}, which was removed in {since}"
+        return Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
+    text = f"clients request {name}, which will be removed in {since}; {minor(target)} still serves it"
+    return Finding("DeprecatedApis", Severity.WARNING, CLUSTER, text, remedy)
+
+
+# ---- what the kubelet needs to start --------------------------------------------------------------------------------
+
+
+def starts(situation: Situation) -> Iterator[Finding]:
+    """Check swap, cgroups and the container runtime: the new kubelet may refuse to start."""
+    target = situation.target
+    if target is None:
+        return
+    runtimes = {node.name: node.container_runtime for node in situation.nodes}
+    for host in situation.touched:
+        if host.swap and not _disabled(situation, host, "failSwapOn", "--fail-swap-on"):
+            text = "swap is enabled, and the kubelet is configured not to start with swap"
+            # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
+            remedy = (
+                "run `swapoff -a && systemctl mask swap.target` on the node\n"
+                f"or set `failSwapOn: false` in {_kubelet_config_place(host)}"
+            )
+            yield Finding("SwapOn", Severity.ERROR, host.node, text, remedy)
+        runtime = runtimes.get(host.node, "")
+        if host.control_plane and runtime and not runtime.startswith("containerd://"):
+            text = f"the container runtime is {runtime}, but control plane upgrades require containerd"
+            remedy = f"upgrade the control plane with kubeadm, then select only the workers here: {KUBEADM_UPGRADE}"
+            yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, remedy)
+        if host.cgroup == "v1":
+            yield _cgroup_v1(situation, host, target)
+        if runtime.startswith("containerd://1.") and target.line >= CONTAINERD_1_WARNS:
+            text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
+            remedy = "upgrade containerd to 2.x, with `apt-get install containerd.io` or from github.com/containerd"
+            yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
+
+
+def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> bool:
+    """Return whether a setting that defaults to true will be off, by the kubelet's flag or else its configuration."""
+    values = [a.partition("=")[2] for a in host.arguments if flag_name(a) == flag]
+    if values:
+        return values[-1].lower() in ("false", "f", "0")
+    return _next_kubelet_config(situation, host).get(key) is False
+
+
+def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:
+    remedy = "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
+    if host.source == "dnf":  # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1
+        remedy = "run `grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1`, then reboot"
+    if target.line < CGROUP_V1_FAILS or _disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
+        text = "the host uses cgroup v1, which Kubernetes has deprecated"
+        return Finding("CgroupV1", Severity.WARNING, host.node, text, remedy)
+    text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
+    remedy += f"\nor set `failCgroupV1: false` in {_kubelet_config_place(host)}"
+    return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
+
+
+#: The checks of this module, for `all_checks`.
+CHECKS = (kubelets, components, proxies, etcd, etcd_data, apis, starts)

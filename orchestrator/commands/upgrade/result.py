@@ -1,0 +1,98 @@
+"""The last lines of an upgrade or a rollback. They come from the journal, so `resume` prints the same ones."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import TYPE_CHECKING
+
+from orchestrator import suggest
+from orchestrator.commands.upgrade.steps import KubeadmParams, KubeletParams
+from orchestrator.engine import journal, runs
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.output.text import count
+from orchestrator.text import elapsed, names
+
+if TYPE_CHECKING:
+    from orchestrator.cluster.protocols import ClusterReader
+    from orchestrator.engine.journal import Contents
+    from orchestrator.engine.plan import Plan
+
+#: The key in a run's metadata for the version of the oldest API server before the upgrade. Older runs lack it.
+FROM_VERSION = "from_version"
+#: Actions that give a node its new Kubernetes version.
+_UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
+
+
+def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
+    """Return what a finished run achieved, where its backup is, and how to roll back."""
+    run = journal.read(runs.directory(run_id))
+    plan = run.plan
+    checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
+    headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run.run))}.{checked}"
+    rows = [("Backup", str(reader.local_path(step.params.file))) for step in plan.steps_of(SnapshotParams)]
+    rows += _next_steps(run)
+    rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))
+    width = max(len(label) for label, _ in rows) + 1
+    return "\n".join([headline, *(f"{label + ':':<{width}} {text}" for label, text in rows)])
+
+
+def _achievement(run: Contents, cluster: str) -> str:
+    plan, to, before = run.plan, _target(run.plan), run.meta.get(FROM_VERSION)
+    if plan.kind == "rollback":
+        return f"Rolled back {names(plan.nodes(), 3)} in {cluster} to {to}"
+    if not to:
+        return f"Updated {count(len(plan.nodes()), 'host')} of {cluster}"
+    if _starts_trial(plan):
+        return f"Started a trial of {to} on {cluster}"
+    nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
+    origin = f" from {before}" if before and before != to else ""
+    return f"Upgraded {count(len(nodes), 'node')} of {cluster}{origin} to {to}"
+
+
+def _next_steps(run: Contents) -> list[tuple[str, str]]:
+    plan = run.plan
+    if plan.kind == "rollback":
+        return [("To retry", str(suggest.orchestrator("upgrade plan")))]
+    if _starts_trial(plan):
+        return [
+            ("To finish", str(suggest.orchestrator("upgrade finish"))),
+            ("To roll back", str(suggest.orchestrator("upgrade rollback"))),
+        ]
+    control_planes = [step.node for step in plan.steps_of(KubeadmParams) if step.node in step.params.control_planes]
+    if control_planes and not _workers_block_rollback(run):
+        node = control_planes[0] if len(set(control_planes)) == 1 else "NODE"
+        return [("To roll back", str(suggest.orchestrator("upgrade rollback", node)))]
+    guide = suggest.orchestrator("help rollback")
+    if control_planes:
+        return [("Rollback", f"downgrade the workers manually first: {guide}")]
+    if any(step.action in _UPGRADING for step in plan.steps()):
+        return [("Rollback", f"see the guide: {guide}")]
+    return []
+
+
+def _workers_block_rollback(run: Contents) -> bool:
+    """Return whether workers got a new minor version. A kubelet must not be newer than its API server."""
+    plan = run.plan
+    before, to = parse(run.meta.get(FROM_VERSION, "")), parse(_target(plan))
+    ended_trial = any(step.params.emulated == "" for step in plan.steps_of(KubeadmParams))
+    same_minor = before is not None and to is not None and before.line == to.line and not ended_trial
+    upgraded = any(step.node not in step.params.control_planes for step in plan.steps_of(KubeletParams))
+    joined = any(step.action == "machine.join" for step in plan.steps())
+    return (upgraded or joined) and not same_minor
+
+
+def _starts_trial(plan: Plan) -> bool:
+    return any(step.params.emulated for step in plan.steps_of(KubeadmParams))
+
+
+def _target(plan: Plan) -> str:
+    """Return the Kubernetes version that the plan's title ends with; "" if the plan keeps the version."""
+    version = parse(plan.title.rpartition(" ")[2])
+    return str(version) if version and (version.major == 1 or plan.kind == "rollback") else ""
+
+
+def _working_time_s(run: str) -> float:
+    """Return how long a run took, without the time between a stop and its resume."""
+    records = journal.records(runs.directory(run))
+    return float(sum(after["at"] - before["at"] for before, after in pairwise(records) if after["kind"] != "resumed"))

@@ -1,0 +1,257 @@
+"""Prepare the rollback of a control plane node to the version before its last upgrade."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from orchestrator import suggest
+from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
+from orchestrator.cluster.connection import Connection, DryRun
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.emulation import configured_trial
+from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.upgrade.rollback.checks import (
+    MISSING_KUBECTL,
+    check_kubectl,
+    check_kubelets,
+    check_spare_programs,
+    read_control_plane,
+    warn_about_gate,
+)
+from orchestrator.commands.upgrade.rollback.decryption import check_decryption
+from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
+from orchestrator.commands.upgrade.rollback.settings import (
+    UNKNOWN_FLAGS,
+    SettingsChoice,
+    check_settings,
+    read_manifests,
+)
+from orchestrator.commands.upgrade.services import rollback as services
+from orchestrator.commands.upgrade.trial import rollback as trials
+from orchestrator.engine import runs
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import ApiUnreachable, BadUsage, Refused
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Version
+from orchestrator.maintenance.backups.decryption import check as decryption
+from orchestrator.maintenance.components.static_pods import find_other_data
+from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.maintenance.etcd.members import EtcdFacts
+from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.transport.locate import network_address, provider_of
+
+#: The values of --accept.
+ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
+_COMMAND = "upgrade rollback"
+_DEFAULT_CHOICE = SettingsChoice()
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedRollback:
+    """The plan of a rollback."""
+
+    to: Version
+    plan: Plan
+    losses: tuple[str, ...]  # descriptions of the data that the rollback loses
+
+
+def prepare(
+    app: Connection,
+    node: str,
+    *,
+    flags: DrainParams,
+    drain_timeout_s: float | None,
+    detour: bool = True,
+    choice: SettingsChoice = _DEFAULT_CHOICE,
+    say: Callable[[str], None],
+) -> PreparedRollback:
+    """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial."""
+    # If the only API server is down, host addresses come from an earlier run on this machine.
+    reader = app.reader
+    say("Reading the cluster")
+    try:
+        if app.settings.dry_run is DryRun.NONE:
+            app.check_not_locked()
+        nodes, down = reader.nodes(), None
+    except ApiUnreachable as err:
+        if not node:
+            err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
+            raise
+        nodes, down = (), err
+    app.machines.add_nodes(nodes)
+    if not down:
+        refuse_unfinished(reader, _COMMAND, _concerned(nodes, node), nodes)
+    options = MaintenanceOptions(runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s)
+    is_control_plane = any(n.name == node and n.control_plane for n in nodes)
+    if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
+        return PreparedRollback(
+            *trials.prepare(app, nodes, node, options.name, detour=detour, choice=choice, say=say), ()
+        )
+    if of_services := services.prepare(app, node, None if down else nodes, options, say):
+        return PreparedRollback(*of_services, ())
+    cached = load_cached_cluster(app, node, down, say) if down else None
+    return _prepare_node(app, node, cached.nodes if cached else nodes, cached, options, choice, say)
+
+
+def _prepare_node(
+    app: Connection,
+    node: str,
+    nodes: tuple[Node, ...],
+    cached: CachedCluster | None,
+    options: MaintenanceOptions,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> PreparedRollback:
+    """Prepare the rollback of one of kubeadm's control plane nodes. With `cached`, the only API server is down."""
+    reader = app.reader
+    planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
+    by_name = {n.name: n for n in nodes}
+    if node not in by_name:
+        raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
+    if cached:
+        refuse_unfinished(reader, _COMMAND, [node])
+    host, kept, to = _target(reader, node, nodes, cached=cached is not None)
+    etcd = read_members(reader, planes)
+    if cached:
+        _check_only_member(node, etcd, cached)
+        if cached.unseen:
+            say(f"warning: cannot reach {', '.join(cached.unseen)}; make sure that no kubelet there is newer than {to}")
+    if kept and kept.only_etcd and _needs_old_data(host, kept, etcd):
+        say(f"etcd on {node} keeps its version, because downgrading it would lose data")
+        kept = kept.without_etcd()
+    _check_data_directory(reader, host, kept)
+    check_spare_programs(host, to)
+    data, losses = _old_data(reader, host, kept, etcd)
+    manifests = read_manifests(reader, node, to, sorted(kept.files.values()) if kept else ())
+    check_decryption(app, manifests, choice, say, data=data)
+    check_settings(reader, manifests, choice, say)
+    missing_images = manifests.missing_images()
+    if missing_images and cached:
+        say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
+    others = [n for n in planes if n != node]
+    warn_about_gate(reader, node, others, say)
+    request = RollbackRequest(
+        name=options.name,
+        owner=app.owner,
+        planes=planes,
+        flags=options.flags,
+        drain_timeout_s=options.drain_timeout_s,
+        data=data,
+        snapshot=bool(etcd.statuses),
+        etcd=str(kept.etcd or "") if kept else "",
+        settings=all(parse_api(reader.ask(n, queries.API, "0"))[1] == to for n in others),
+        packages=host.source != "files",
+        api_down=bool(cached),
+        address=network_address(by_name[node]),
+        provider=provider_of(by_name[node]),
+        keep_settings=choice.keeps,
+        lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
+    )
+    if request.settings and not cached:
+        check_kubectl(reader, node, to, choice.accept)
+    return PreparedRollback(to, rollback(node, to, kept, request), losses)
+
+
+def _concerned(nodes: Sequence[Node], node: str) -> list[str]:
+    """Return the node to roll back; without a name, all control plane nodes."""
+    return [each.name for each in nodes if each.name == node or (each.control_plane and not node)]
+
+
+def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> None:
+    """Raise if etcd may have other members: their API servers may be up, and they have the cluster's data."""
+    if len(etcd.members) > 1:
+        raise Refused(
+            f"{node} is one of {len(etcd.members)} etcd members, and no API server is responding",
+            remedy="point --kubeconfig at the API server of another control plane node\n"
+            f"to list the members: {suggest.orchestrator('etcd status')}",
+        )
+    if not etcd.members and cached.over:
+        raise Refused(
+            f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
+            f"since {cached.source}",
+            remedy=f"check etcd's log on {node}; if it is the only member, roll back manually:\n"
+            f"{suggest.orchestrator('help rollback')}",
+        )
+
+
+def _target(
+    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
+) -> tuple[HostFacts, RollbackTarget | None, Version]:
+    """Return the host's facts, the files to restore, and their version."""
+    host, backups = read_control_plane(reader, node, queries.LOOK)
+    # An interrupted rollback may have left the host without an API server manifest.
+    if not host.control_plane and not cached:
+        raise BadUsage(
+            f"{node} is a worker, and only control plane nodes can be rolled back",
+            remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
+        )
+    kept = _kept(host, backups)
+    to = kept.version if kept else host.server
+    if to is None:
+        raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
+    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
+    return host, kept, to
+
+
+def _kept(host: HostFacts, kept: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+    """Return the manifests from before the last upgrade; None if only packages were upgraded."""
+    now = {name: m.version and replace(m.version, vendor="") for name, m in host.manifests.items()}
+    before, newest = rollback_target(kept, now, host.kubeadm), latest_version(now)
+    if before or (newest and host.kubeadm and host.kubeadm > newest):
+        return before
+    raise Refused(
+        f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
+        remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
+    )
+
+
+def _check_data_directory(reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:
+    """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
+    path = kept.files.get("etcd", "") if kept else ""
+    if other := find_other_data(reader, host, path):
+        raise Refused(
+            f"{host.node}: etcd's data is in {other.now}, but the manifest from before the upgrade would start it on "
+            f"{other.then}, {other.state}",
+            remedy=f"to keep the current data, run on {host.node}: `sed -i 's#{other.then}$#{other.now}#' {path}`",
+        )
+
+
+def _needs_old_data(host: HostFacts, kept: RollbackTarget, etcd: EtcdFacts) -> bool:
+    """Return whether the older etcd cannot read the current data."""
+    # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
+    # storage version is that of the oldest.
+    running = host.components.get("etcd") or (host.manifests["etcd"].version if "etcd" in host.manifests else None)
+    if kept.etcd is None or (running and kept.etcd.line == running.line):
+        return False
+    storage = {s.storage_version for s in etcd.statuses if s.storage_version}
+    return not (storage and all(v.startswith(f"{kept.etcd.major}.{kept.etcd.minor}.") for v in storage))
+
+
+def _old_data(
+    reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None, etcd: EtcdFacts
+) -> tuple[str, tuple[str, ...]]:
+    """Return the copy of etcd's data that the older etcd needs, and what is lost with it."""
+    node = host.node
+    if kept is None or not _needs_old_data(host, kept, etcd):
+        return "", ()
+    if len(etcd.members) > 1:
+        raise Refused(
+            f"{node}: all etcd members have been upgraded, and etcd {kept.etcd} cannot read their data",
+            remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
+        )
+    if not kept.data:
+        text = f"{node}: kubeadm has no backup of the etcd {kept.etcd} data"
+        raise Refused(text, remedy="restore a snapshot from before the upgrade")
+    restore_tool.require_for_image(reader, node, kept.files["etcd"])
+    time = kept.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
+    return kept.data, (
+        f"all changes since kubeadm's backup of etcd ({time})",
+        "Newer pods are replaced by the pods from that time, possibly all replicas of a workload at once",
+    )

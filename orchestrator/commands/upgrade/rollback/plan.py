@@ -1,0 +1,115 @@
+"""The plan of a rollback: one control plane node returns to the version before its last upgrade."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.commands.upgrade import plan as upgrade
+from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
+from orchestrator.commands.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
+from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.steps import KubeadmParams
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.errors import ApiUnreachable, LeaseLost
+from orchestrator.kube.versions import Version, minor
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.drain.plan import wait_for_jobs
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.packages.steps import PrefetchParams, RepositoryParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S, PATCH_S
+
+KIND = "rollback"
+
+
+@dataclass(frozen=True, slots=True)
+class RollbackRequest:
+    """The parameters of a control plane node's rollback."""
+
+    name: str  # the name of the plan
+    owner: str  # the owner of the cordon
+    planes: tuple[str, ...]
+    flags: DrainParams  # the parameters of the drain
+    drain_timeout_s: float | None
+    data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
+    snapshot: bool  # take an etcd snapshot first
+    etcd: str  # the version of etcd's manifest, if that is restored; else ""
+    settings: bool  # set the cluster's version in kubeadm's ClusterConfiguration
+    address: str = ""  # the node's address and provider ID, to undo the run while the API server is down
+    provider: str = ""
+    keep_settings: bool = False  # the older version keeps the settings of the current manifests
+    lacks_images: bool = False  # the kubelet has deleted images of the older version
+    packages: bool = True  # the binaries come from packages
+    api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
+
+
+def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
+    """Suggest a rollback if an upgrade stopped because the only API server is down; else ""."""
+    steps: list[Step[Any]] = [*plan.steps_of(KubeadmParams), *plan.steps_of(SwitchParams)]
+    only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]
+    api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
+    if not only or not api_down:
+        return ""
+    return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', only[0])}"
+
+
+def rollback(node: str, to: Version, kept: RollbackTarget | None, request: RollbackRequest) -> Plan:
+    """Plan the rollback of a control plane node: kubelet, static pods (unless nothing was `kept`), kubeadm."""
+    # The kubelet comes first, because it must not be newer than its API server. While the API server is down, pods stay
+    # on the node: a kubelet that restarts leaves them running.
+    build = PlanBuilder(plan=request.name, without_api=request.api_down)
+    step, version, planes = partial(build.step, node), str(to), request.planes
+
+    def steps() -> Iterator[Step[Any]]:
+        if request.snapshot:
+            yield step(SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), upgrade.SNAPSHOT_S)
+        if request.lacks_images:
+            yield step(PrefetchParams(version=version, packages=("kubeadm",), images=True), upgrade.FETCH_S)
+        cordon = step(CordonParams(owner=request.owner, reason=f"back to {version}"), PATCH_S)
+        if not request.api_down:
+            yield cordon
+            yield from wait_for_jobs(build, node, request.flags)
+            yield step(msgspec.structs.replace(request.flags, cordon=cordon.id), request.drain_timeout_s)
+        if request.packages:
+            yield step(RepositoryParams(minor=minor(to)), upgrade.FILE_S)
+        kubelet = DowngradeParams(version=version, packages=upgrade.KUBELET_PACKAGES, control_planes=planes)
+        yield step(kubelet, upgrade.PACKAGE_S, ":kubelet")
+        if kept:
+            manifests = StaticPodsParams(
+                version=version,
+                manifests=tuple(sorted(kept.files.values())),
+                data=request.data,
+                control_planes=planes,
+                etcd=request.etcd,
+                keep_settings=request.keep_settings,
+                address=request.address,
+                provider=request.provider,
+                turns_back=bool(request.data),
+            )
+            yield step(manifests, upgrade.KUBEADM_S)
+        yield step(DowngradeParams(version=version, packages=("kubeadm",)), upgrade.PACKAGE_S, ":kubeadm")
+        gate = GateParams(
+            checks=("node", "components", "daemons", "api", "etcd"),
+            version=version,
+            control_planes=planes,
+            lasts_s=LASTS_S,
+            noted="",
+            rollback=True,
+        )
+        yield step(gate, GATE_S, ":back")
+        if request.settings:
+            yield step(KubeadmSettingsParams(version=version), upgrade.FILE_S)
+        if not request.api_down:
+            yield step(RestoreCordonStateParams(cordon=cordon.id, owner=request.owner), PATCH_S)
+        yield step(TidyParams(), upgrade.FILE_S)
+
+    build.wave(steps())
+    return build.plan(KIND, f"roll back {node} to {to}")

@@ -1,0 +1,89 @@
+# $1 copy of etcd's data, "" to keep the current data; $2 name of the plan; $3 … manifests, or a directory of them
+# Nothing is deleted. Replaced manifests are moved into a directory of the plan, replaced data next to the data directory.
+# - A file in the plan's `kept/` is used instead of the given manifest of that name: it has the current settings.
+# - The kubelet reads every file of its directory that does not begin with a dot. So a manifest is copied to a name with a
+#   dot, and renamed.
+# - The data directory is that of the older manifest. A mount point cannot be renamed: then its content is moved.
+# - The older etcd's restore tool restores the copy, with a revision above any that clients have seen: a watch from a
+#   revision that does not exist yet gets no events. The data is replaced while etcd and the API server are stopped.
+#   Source: etcd's documentation, "Disaster recovery", and `etcdutl snapshot restore --help`.
+set -eu; umask 077
+data=$1 mark=$2
+shift 2
+. ./cluster/facts/places.sh; . ./cluster/facts/data_of.sh; . ./maintenance/components/kubelet.sh
+. ./maintenance/etcd/restore_tool.sh; . ./commands/upgrade/close_connections.sh
+port=$(sed -n 's/.*--secure-port=//p' "$pods/kube-apiserver.yaml" 2> /dev/null) || true; port=${port:-6443}
+at_exit 'packed; awake'
+keep="/etc/kubernetes/tmp/rollback-$mark"
+backup="$keep/back"
+mkdir -p "$backup"
+collect() { cp -- "$1" "$keep/.new"; mv -- "$keep/.new" "$backup/$(basename -- "$1")"; }
+for given; do
+  if [ -d "$given" ]; then for file in "$given"/*.yaml; do collect "$file"; done
+  elif [ -f "$keep/kept/${given##*/}" ]; then collect "$keep/kept/${given##*/}"
+  elif [ -f "$given" ]; then collect "$given"
+  elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is missing" >&2; exit 7; fi
+done
+# If etcd's data is replaced, the API server is killed after 4 s: its clients have to start over anyway.
+gone() {
+  for name in "$@"; do end_by_hand TERM "$name"; done
+  i=0 closed=0
+  for name in "$@"; do
+    patience=60; if [ -n "$data" ] && [ "$name" = kube-apiserver ]; then patience=8; fi
+    while runs "$name"; do
+      i=$((i + 1)); [ "$i" -lt 240 ] || { echo "$name did not stop" >&2; exit 5; }
+      [ "$i" -lt "$patience" ] || end_by_hand KILL "$name"
+      # An API server that has closed its port only waits for watches. Requests in flight get 2 s.
+      if [ "$name" = kube-apiserver ] && ! listens 2> /dev/null; then closed=$((closed + 1)); fi
+      [ "$name" != kube-apiserver ] || [ "$closed" -lt 4 ] || close_sockets "( sport = :$port )" || true
+      sleep 0.5
+    done
+  done
+}
+aside() { [ ! -f "$pods/$1.yaml" ] || mv -- "$pods/$1.yaml" "$keep/$1.yaml"; }
+flag() { sed -n "s/.*--$1=//p" "$backup/etcd.yaml"; }
+restored() {
+  find_restore_tool_of "$(image_in "$backup/etcd.yaml")"
+  require_restore_tool
+  rm -rf -- "$1"
+  "$restore_tool" snapshot restore "$data/member/snap/db" --data-dir "$1" --skip-hash-check \
+    --bump-revision 1000000000 --mark-compacted --name "$(flag name)" \
+    --initial-cluster "$(flag name)=$(flag initial-advertise-peer-urls)" \
+    --initial-advertise-peer-urls "$(flag initial-advertise-peer-urls)" >&2
+}
+if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
+  live=$(data_of "$backup/etcd.yaml")
+  [ -n "$live" ] || { echo "$backup/etcd.yaml does not specify etcd's data directory" >&2; exit 6; }
+  inside=; beside=$live.; if mountpoint -q "$live"; then inside=yes; beside=$live/.; fi
+  new=${beside}new-$mark before=${beside}before-$mark
+  [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }
+  systemctl stop kubelet
+  aside kube-apiserver; aside etcd
+  gone kube-apiserver etcd
+  if [ -n "$inside" ]; then
+    mkdir -p -- "$before"
+    [ ! -e "$live/member" ] || [ -e "$before/member" ] || mv -- "$live/member" "$before/member"
+    [ -e "$live/member" ] || mv -- "$new/member" "$live/member"
+    rm -rf -- "$new"
+  else
+    [ ! -d "$live" ] || [ -e "$before" ] || mv -- "$live" "$before"
+    [ -d "$live" ] || mv -- "$new" "$live"
+  fi
+  : > "$keep/data-replaced"
+fi
+# An API server that was only stopped for etcd's data gets its own manifest back.
+server=kube-apiserver.yaml
+if [ -e "$keep/$server" ] && [ ! -e "$backup/$server" ]; then collect "$keep/$server"; fi
+differ=
+for file in "$backup"/*.yaml; do
+  name=$(basename -- "$file" .yaml)
+  cmp -s -- "$file" "$pods/$name.yaml" || differ="$differ $name"
+done
+[ -n "$differ" ] || exit 0
+systemctl stop kubelet
+for name in $differ; do [ -e "$keep/$name.yaml" ] || aside "$name"; done
+gone $differ
+for name in $differ; do
+  cp -- "$backup/$name.yaml" "$pods/.$name.new"; chmod 600 "$pods/.$name.new"; sync -d -- "$pods/.$name.new"
+  mv -- "$pods/.$name.new" "$pods/$name.yaml"
+done

@@ -1,0 +1,173 @@
+"""Read the settings that a rollback would keep or drop, and refuse if the older version cannot start with them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from posixpath import basename
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_api
+from orchestrator.cluster.facts.kubeadm import BACKUPS, image_in
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.rollback import manifests
+from orchestrator.commands.upgrade.rollback.manifests import OlderManifest
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import Version
+from orchestrator.shell import script
+
+READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
+ASK_ABOUT_FLAGS = define("rollback-flags", script(__file__, "ask_about_flags.sh"), 120.0)
+#: The value of --accept that skips the flag check.
+UNKNOWN_FLAGS = "unknown-flags"
+#: Flags whose values are names that the binary's help lists.
+_LISTS = ("--feature-gates", "--enable-admission-plugins", "--disable-admission-plugins")
+
+
+@dataclass(frozen=True, slots=True)
+class SettingsChoice:
+    """What the user asked a rollback to do with settings."""
+
+    keep: bool | None = None  # None: keep them, unless they may be why the API server is down
+    accept: Collection[str] = ()
+    node: str = ""  # as typed; "" for a whole trial
+
+    def command(self, flag: str) -> suggest.Suggestion:
+        """Return the typed command with `--keep-settings` or `--old-settings`."""
+        words = (self.node, flag) if self.node else (flag,)
+        return suggest.orchestrator("upgrade rollback", *words).keeping_options()
+
+    @property
+    def keeps(self) -> bool:
+        """Whether the older version keeps the current settings."""
+        return self.keep is not False
+
+
+@dataclass(frozen=True, slots=True)
+class NodeManifests:
+    """The manifests of a control plane node that is being rolled back, by component."""
+
+    node: str
+    version: Version  # of Kubernetes, after the rollback
+    returning: tuple[str, ...]  # the components to roll back
+    current: Mapping[str, str]
+    copies: Mapping[str, str]  # kubeadm's, from before the upgrade
+    images: frozenset[str]  # on the host; empty if they cannot be listed
+
+    def with_current_settings(self) -> dict[str, OlderManifest]:
+        """Return the manifests that are not simply kubeadm's copies. Raise Refused if one cannot be worked out."""
+        found = {}
+        for name in (name for name in self.returning if name in self.current):
+            try:
+                if name not in self.copies:
+                    found[name] = manifests.without_copy(self.current[name], self.version)
+                elif (older := manifests.with_current_settings(self.current[name], self.copies[name])).changes:
+                    found[name] = older
+            except ValueError as err:
+                raise Refused(
+                    f"{self.node}: cannot keep the settings of {name}.yaml: {err}",
+                    remedy="fix the manifest, or use kubeadm's backup unchanged:\n"
+                    f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
+                ) from None
+        return found
+
+    def missing_images(self) -> list[str]:
+        """Return the images of kubeadm's copies that the host is known not to have."""
+        wanted = (image_in(text) for text in self.copies.values())
+        return [image for image in wanted if self.images and image not in self.images]
+
+    def after_rollback(self, name: str, *, keep_settings: bool) -> str:
+        """Return the text of a component's manifest after the rollback."""
+        kept = self.with_current_settings() if keep_settings else {}
+        return kept[name].text if name in kept else self.copies.get(name) or self.current.get(name, "")
+
+
+def read_manifests(
+    reader: ClusterReader, node: str, version: Version, copies: Sequence[str], uncopied: Sequence[str] = ()
+) -> NodeManifests:
+    """Read the current manifests, and kubeadm's `copies` by path. `uncopied` lists components that have no copy."""
+    parts = sections(reader.ask(node, READ_MANIFESTS, *copies))
+    current, old = ({s.words[0]: f"{s.text}\n" for s in parts.get(kind, ())} for kind in ("current", "copy"))
+    names = [basename(path).removesuffix(".yaml") for path in copies]
+    returning = (*(name for name in names if name in old), *uncopied)
+    return NodeManifests(node, version, returning, current, old, frozenset(parts.text("images").split()))
+
+
+def check_settings(
+    reader: ClusterReader, host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]
+) -> None:
+    """Show the settings that differ from before the upgrade. Raise Refused if the rollback should not start."""
+    if not choice.keeps:
+        _announce_old_settings(host, choice, say)
+        return
+    kept = host.with_current_settings()
+    changes = _list_changes(kept)
+    if changes and choice.keep is None and parse_api(reader.ask(host.node, queries.API, "0"))[0]:
+        raise Refused(
+            f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
+            f"the cause, or your data may need them; nothing was changed\n{changes}",
+            remedy=f"to change only the version: {choice.command('--keep-settings')}\n"
+            f"to undo these changes too: {choice.command('--old-settings')}",
+        )
+    if changes:
+        say(f"{host.node} keeps these settings, which differ from before the upgrade:\n{changes}")
+    if UNKNOWN_FLAGS in choice.accept:
+        return
+    if unknown := [
+        f"  {name}: {word}" for name in kept for word in _unknown_words(reader, host, name, kept[name], say)
+    ]:
+        raise Refused(
+            "\n".join(
+                [f"{host.node}: the older version does not support these settings; nothing was changed", *unknown]
+            ),
+            remedy=f"remove them from /etc/kubernetes/manifests on {host.node}, or drop all changes:\n"
+            f"{choice.command('--old-settings')}",
+            with_flags=(accept_flag(UNKNOWN_FLAGS),),
+        )
+
+
+def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]) -> None:
+    if uncopied := [name for name in host.returning if name not in host.copies]:
+        raise Refused(
+            f"{host.node}: the old settings of {', '.join(uncopied)} are unknown: {BACKUPS} has no backup",
+            remedy=choice.command("--keep-settings"),
+        )
+    try:
+        changes = _list_changes(host.with_current_settings())
+    except Refused:
+        changes = "  all changes to an invalid manifest"
+    if changes:
+        say(f"{host.node} loses these changes; the replaced manifests stay in {BACKUPS}:\n{changes}")
+
+
+def _list_changes(kept: Mapping[str, OlderManifest]) -> str:
+    lines = []
+    for name, manifest in kept.items():
+        if manifest.changes:
+            lines += [f"  {name}", *(f"    {change}" for change in manifest.changes)]
+    return "\n".join(lines)
+
+
+def _unknown_words(
+    reader: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
+) -> Iterator[str]:
+    """Ask the older binary about the flags, feature gates and admission plugins that it did not run with."""
+    before = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
+    pairs = [word.partition("=")[::2] for word in manifest.flags if word.startswith("--")]
+    flags = [flag for flag, _ in pairs if flag not in before]
+    # Source: KEP-4330: a feature gate may have its component as a prefix, such as `kube:`.
+    items = [item for flag, value in pairs if flag in _LISTS for item in value.split(",") if item]
+    listed = [word for item in items if (word := item.partition("=")[0].rpartition(":")[2].strip()) not in before]
+    if not flags and not listed:
+        return
+    parts = sections(reader.ask(host.node, ASK_ABOUT_FLAGS, manifest.image, name, *flags))
+    if "--" not in parts.text("help"):
+        say(f"warning: {host.node}: cannot check the flags, because {manifest.image} cannot be run there")
+        return
+    yield from (section.words[0] for section in parts.get("unknown", ()))
+    known = set(re.findall(r"\w+", parts.text("help")))
+    yield from (word for word in listed if word not in known)

@@ -1,0 +1,120 @@
+"""The plan that undoes a rollback: restore the newer manifests and packages, then uncordon the node. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.commands.upgrade.plan import FILE_S, KUBEADM_S, PACKAGE_S
+from orchestrator.commands.upgrade.rollback.steps import (
+    DowngradeParams,
+    KubeadmSettingsParams,
+    ReinstateParams,
+    StaticPodsParams,
+)
+from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import minor, parse
+from orchestrator.maintenance.drain import plan as drains
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.packages.steps import RepositoryParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
+
+#: Action -> why a rollback cannot be undone once such a step has begun.
+_FINAL = {
+    KubeadmSettingsParams.ACTION: "the older version is running, and kubeadm's configuration may already refer to it",
+    RestoreCordonStateParams.ACTION: "the older version is in service",
+    TidyParams.ACTION: "the older version is in service",
+    SwitchParams.ACTION: "it has switched services to the older version",
+}
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
+    _check_reversible(run, plan, previous)
+    build, first = PlanBuilder(of_run=run), ""
+    restored = [step for step in plan.steps_of(StaticPodsParams) if step.id in previous]
+    for step in reversed(restored):
+        lane = list(_static_pods(build, step, previous, lock=restored[0].node))
+        build.wave(lane)
+        first = first or lane[0].id
+    # Only now: a kubelet must not be newer than its API server.
+    build.wave(*(_packages(build, plan, previous, node) for node in plan.nodes()))
+    for wave in drains.undo(run, plan, previous).waves:
+        # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
+        build.wave(*([_after(first, build, step) for step in lane.steps] for lane in wave.lanes))
+    return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
+
+
+def _check_reversible(run: str, plan: Plan, previous: Previous) -> None:
+    reasons = [_FINAL[step.action] for step in plan.steps() if step.id in previous and step.action in _FINAL]
+    if any(step.params.data and step.id in previous for step in plan.steps_of(StaticPodsParams)):
+        reasons.append("it has begun to replace etcd's data")
+    if not reasons:
+        return
+    remedies = [f"to upgrade again: {suggest.orchestrator('upgrade plan')}"]
+    *_, last = plan.steps()
+    if last.id not in previous:
+        remedies = [
+            f"to finish the rollback: {suggest.orchestrator('resume', run)}",
+            f"to abandon it: {suggest.orchestrator('undo', run, '--abandon')}",
+        ]
+        cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in previous)
+        remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned]
+    raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
+
+
+def _static_pods(
+    build: PlanBuilder, step: Step[StaticPodsParams], previous: Previous, *, lock: str
+) -> Iterator[Step[Any]]:
+    before = previous[step.id]
+    params = ReinstateParams(
+        plan=_name(step),
+        lock=lock,
+        address=step.params.address,
+        provider=step.params.provider,
+        control_planes=step.params.control_planes,
+        rollback=step.params.plan,
+        step=step.id,
+        before=dict(before["manifests"]),
+        version=step.params.version,
+    )
+    yield build.step(step.node, params, KUBEADM_S)
+    if "kube-apiserver" in before["components"]:  # else the newer version was broken, and will be again
+        gate = GateParams(
+            checks=("api",), version="", control_planes=(step.node,), lasts_s=LASTS_S, noted="", rollback=True
+        )
+        yield build.step(step.node, gate, GATE_S, ":reinstated")
+    yield build.step(step.node, TidyParams(plan=_name(step)), FILE_S)
+
+
+def _packages(build: PlanBuilder, plan: Plan, previous: Previous, node: str) -> Iterator[Step[Any]]:
+    """Return to the repository and the versions that the rollback found."""
+    for moved in (step for step in plan.steps_of(RepositoryParams) if step.node == node and step.id in previous):
+        found = [
+            version for names in previous[moved.id]["sources"].values() for name in names if (version := parse(name))
+        ]
+        yield build.step(node, msgspec.structs.replace(moved.params, minor=minor(max(found))), FILE_S)
+    begun = [step for step in plan.steps_of(DowngradeParams) if step.node == node and step.id in previous]
+    for step in reversed(begun):
+        package = step.params.packages[0]
+        version = previous[step.id]["installed"].get(package, step.params.version)
+        params = msgspec.structs.replace(step.params, version=version, plan=_name(step))
+        yield build.step(node, params, PACKAGE_S, f":{package}")
+    if begun:
+        yield build.step(node, TidyParams(plan=_name(begun[0])), FILE_S)
+
+
+def _after(earlier: str, build: PlanBuilder, step: Step[Any]) -> Step[Any]:
+    return build.step(step.node, msgspec.structs.replace(step.params, only_if=earlier), step.timeout_s)
+
+
+def _name(step: Step[Any]) -> str:
+    return f"{step.params.plan}-undo"

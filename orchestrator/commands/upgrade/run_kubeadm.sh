@@ -1,0 +1,18 @@
+# $1 close connections while kubeadm runs: yes or no; $2 … kubeadm's command line
+. ./cluster/facts/layout.sh; . ./cluster/facts/proxies.sh; . ./commands/upgrade/close_connections.sh
+set -u
+close=$1; shift
+# In a subshell, because `stop_closing` must not run with traps.
+lacks_only_unused_pause() (
+. ./maintenance/packages/images.sh
+  find_missing_images kubeadm "$(kubeadm version -o short)" && [ -s "$dir/missing" ] && [ ! -s "$dir/needed" ]
+)
+# Source: kubeadm 1.34, `RunPullImagesCheck` and `phases/upgrade/health.go`: it pulls its own pause image, and runs a test
+# Job with it. Both fail on a host without a registry.
+if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ] && lacks_only_unused_pause 2> /dev/null; then
+  set -- "$@" --ignore-preflight-errors=ImagePull,CreateJob
+fi
+[ "$close" = no ] || start_closing
+with_proxies "$@"; rc=$?
+stop_closing
+exit "$rc"

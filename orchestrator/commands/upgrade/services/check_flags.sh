@@ -1,0 +1,120 @@
+# Start a new binary with a copy of a unit's flags, so that it validates them and exits. Each rejected flag is removed
+# from the copy before the next attempt, so that one check finds them all.
+# $1 the component, whose binary comes on standard input; $2 the unit; $3 the process to take the flags from if a script
+# starts the component, else 0; $4 the installed binary
+#
+# No binary gets far enough to serve, lead or open its data. Source, seen with 1.34.3 and etcd 3.6.5:
+# - API server and controller manager report an impossible port together with all other mistakes.
+# - Scheduler and kube-proxy exit after `--write-config-to`.
+# - The kubelet asks for its lock file right after the checks (`cmd/kubelet/app/server.go`, `run`).
+# - etcd looks for its data directory after the checks. It ignores variables and keys that it does not know.
+. ./cluster/facts/frame.sh; . ./cluster/facts/services_unit.sh
+component=$1 unit=$2 process=$3 installed=$4
+. ./maintenance/packages/files/receive.sh
+if [ "$process" = 0 ]; then unit_words "$unit"; else process_words "$process"; fi > "$dir/words"
+value() { flags_of "$component" < "$dir/words" | sed -n "s/^$1=//p" | tail -n 1; }
+place=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${place:-/}" 2> /dev/null || cd / || exit
+if [ "$component" = etcd ]; then config=$(value config-file); else config=$(value config); fi
+files=$({ property "$unit" FragmentPath; property "$unit" DropInPaths | tr ' ' '\n'
+  property "$unit" EnvironmentFiles | sed 's/ (ignore_errors=[a-z]*)$//'; echo "$config"; } | grep .)
+# `found KIND NAME TEXT` reports a setting, with the file that contains TEXT and the error message.
+found() {
+  head "$1" "$2" "$(echo "$files" | while read -r file; do
+    if grep -v '^[[:space:]]*#' "$file" 2> /dev/null | grep -q -w -F -e "$3"; then echo "$file"; fi
+  done | tail -n 1)"
+  printf '%s\n' "$said" | body
+}
+edit() { awk "$@" "$dir/words" > "$dir/edited" && mv "$dir/edited" "$dir/words"; }
+variable() { echo "ETCD_$1" | tr a-z- A-Z_; }
+drop_flag() {
+  edit -v name="$1" -v variable="$(variable "$1")" '
+    value && /^arg [^-]/ { value = 0; next }
+    { value = $0 ~ "^arg --?" name "$" }
+    !value && $0 !~ "^arg --?" name "=" && $0 !~ "^env " variable "="'
+}
+drop_item() {
+  edit -v name="$1" '/^arg / {
+    gsub("([a-z]+:)?" name "(=[a-zA-Z01]+)?(,|$)", ""); sub(/,$/, "")
+  } 1'
+  if [ "$component" != etcd ] && grep -q -s -w -F -e "$1" "$config"; then
+    sed -E -e "s/\"?$1\"? *: *(true|false) *,?//" -e 's/, *\}/}/' "$config" > "$dir/config.next"
+    mv "$dir/config.next" "$dir/config"; config=$dir/config
+    drop_flag config; echo "arg --config=$config" >> "$dir/words"
+  fi
+}
+start() (
+  set --
+  while IFS= read -r line; do
+    case $line in
+      'env NOTIFY_SOCKET='* | 'env PATH='*) ;;
+      'env '*) command export "${line#env }" 2> /dev/null ;;
+      *) set -- "$@" "${line#arg }" ;;
+    esac
+  done < "$dir/words"
+  case $component in
+    kube-apiserver | kube-controller-manager) set -- "$@" --secure-port=70000 --cert-dir="$dir/certs" ;;
+    kube-scheduler) set -- "$@" --secure-port=0 --write-config-to="$dir/written" ;;
+    kube-proxy) set -- "$@" --write-config-to="$dir/written" ;;
+    kubelet) set -- "$@" --lock-file= --exit-on-lock-contention --cert-dir="$dir/certs" --root-dir="$dir/root" \
+      --container-runtime-endpoint="unix://$dir/none" ;;
+    etcd) if [ -n "$config" ]; then set -- "$@" --version; else set -- "$@" --data-dir=/dev/null/check; fi ;;
+  esac
+  timeout -s KILL 30 "$new" "$@" < /dev/null > "$dir/output" 2>&1
+)
+# Print the error, without those that this check causes on purpose.
+reason() {
+  grep -E '^(Error|error|E[0-9]{4} |F[0-9]{4} |panic: |flag provided|invalid (boolean )?value)|"level":"(fatal|panic)"|"err(or)?":' \
+    "$dir/output" | grep -v 'error retrieving' | tail -n 1 |
+    sed -E -e 's/^[EF][0-9]{4} [^]]*\] //' -e 's/^.*"(msg":"[^"]*)".*"err(or)?":"(([^"\\]|\\.)*)".*/\3/' \
+      -e 's/^("command failed" err="(.*)"$|[Ee]rror: )/\2/' -e 's/\\"/"/g' -e 's/, path: &TypeMeta.*//' \
+      -e 's/(, )?--secure-port 70000 must be between [01] and 65535, inclusive\.[^],]*//' -e 's/^\[(, )?(.*)\]$/\2/' \
+      -e '/no lock file specified|\/dev\/null\/check/d' -e 's#(://[^/@ ]*:)[^/@ ]*@#\1***@#g' | cut -c 1-600
+}
+named() { printf '%s\n' "$said" | sed -n -E "$@" | sed 1q; }
+
+if ! "$new" --version > "$dir/output" 2>&1; then head other; sed 1q "$dir/output" | body; exit 0; fi
+if [ "$component" = etcd ]; then
+  said=
+  for name in $(if [ -n "$config" ]; then sed -n 's/^\([a-z][a-z0-9-]*\) *:.*/\1/p' "$config"
+    else grep '^env ' "$dir/words" | flags_of etcd | cut -d = -f 1; fi); do
+    unknown() { env -i "$1" "--$name=" --version 2>&1 | grep -q 'flag provided but not defined'; }
+    if unknown "$new" && ! unknown "$installed"; then
+      if [ -n "$config" ]; then found ignored "$name" "$name"; else found ignored "$name" "$(variable "$name")"; fi
+    fi
+  done
+  for name in data-dir wal-dir log-outputs; do drop_flag "$name"; done
+fi
+# Source: kubelet, `NewContainerManager`: it looks for swap after the point where this check stops it.
+if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(value fail-swap-on)" != false ] &&
+  ! grep -r -q -s -E '^[^#]*failSwapOn"? *: *false' "${config:-/dev/null}" "$(value config-dir)"
+then head other; echo "swap is on, and failSwapOn is not false" | body; fi
+seen=' '
+while :; do
+  start; rc=$?
+  said=$(reason)
+  if [ "$rc" = 137 ]; then said="the binary did not exit within 30s"; fi
+  if [ "$rc" = 0 ] || [ -z "$said" ]; then
+    [ "$rc" = 0 ] || grep -q -E 'secure-port 70000|no lock file specified|/dev/null/check' "$dir/output" ||
+      { head other; echo "the binary exited with code $rc" | body; }
+    break
+  fi
+  flag=$(named -e 's/.*(unknown flag: --|not defined: -)([A-Za-z0-9_.-]+).*/\2/p')
+  item=$(named -e 's/.*(unrecognized feature gate:|cannot set feature gate) ([A-Za-z0-9]+).*/\2/p' \
+    -e 's/.*admission-plugins plugin "([A-Za-z0-9]+)" is unknown.*/\1/p')
+  if [ -z "$flag$item" ]; then
+    flag=$(named -e 's/^(.*: )?invalid (argument|value|boolean value) ".*" for ("(-., )?--|flag -|-)([a-z0-9-]+).*/\5/p')
+    # The message contains the value, which may be a secret.
+    [ -z "$flag" ] || said="the value of --$flag is not valid"
+  fi
+  clause=$(printf '%s\n' "$said" | grep -o -E -e "(unknown flag: --|flag provided but not defined: -)$flag\$" \
+    -e "unrecognized feature gate: $item\\>|cannot set feature gate $item to [a-z]+(, feature is locked to [a-z]+)?" \
+    -e "[a-z-]+ plugin \"$item\" is unknown" | sed 1q)
+  said=${clause:-$said}
+  case $seen in *" $flag$item "*) break ;; esac
+  seen="$seen$flag$item "
+  if [ -n "$flag" ]; then found flag "$flag" "-$flag"; drop_flag "$flag"
+  elif [ -n "$item" ]; then found item "$item" "$item"; drop_item "$item"
+  else head other; printf '%s\n' "$said" | body; break
+  fi
+done
+exit 0

@@ -1,0 +1,166 @@
+"""What an upgrade of services knows about hosts and binaries, and which versions etcd goes through. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices, SystemdService
+from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member
+from orchestrator.maintenance.etcd.membership import members_of_node
+from orchestrator.shell import script
+
+#: A host's binaries, by path or name.
+PROGRAMS = define("programs", script(__file__, "programs.sh"), 60.0)
+#: Which of a unit's flags a new binary rejects.
+CHECK_FLAGS = define("flag check", script(__file__, "check_flags.sh"), 900.0)
+
+
+@dataclass(frozen=True, slots=True)
+class HostProgram:
+    """A binary on a host."""
+
+    path: str
+    version: Version | None = None
+    kept: tuple[Version, ...] = ()  # other versions that are stored next to it
+    package: str = ""  # the package that owns the file
+    readonly: bool = False  # its directory is not writable
+    size_bytes: int = 0
+    free_bytes: int = 0  # of its file system
+    units: tuple[str, ...] = ()  # the active units that start it
+
+
+@dataclass(frozen=True, slots=True)
+class PlacedService:
+    """A service on its host."""
+
+    host: str
+    service: SystemdService
+    program: HostProgram
+    tools: Mapping[str, str] = field(default_factory=dict)  # name -> path of clients that get the service's version
+
+    @property
+    def component(self) -> str:
+        """The name of the component."""
+        return self.service.component
+
+    def behind(self, to: Version) -> bool:
+        """Return whether the service has to be switched to reach a version."""
+        return self.service.version is not None and self.service.version < to
+
+
+@dataclass(frozen=True, slots=True)
+class RefusedSetting:
+    """A setting of a unit that a new binary rejects or ignores."""
+
+    kind: str  # `flag`; `item` of a list, such as a feature gate; silently `ignored`; `other` for any other error
+    name: str
+    file: str  # the file that has the setting; "" if it was not found
+    said: str
+
+
+def parse_programs(answer: str) -> dict[str, HostProgram]:
+    """Parse the answer of `PROGRAMS`. Missing binaries are left out."""
+    programs = {}
+    for section in sections(answer).get("program", ()):
+        pairs = [line.partition("=")[::2] for line in section.text.splitlines()]
+        fact = dict(pairs).get
+        programs[" ".join(section.words)] = HostProgram(
+            fact("path", ""),
+            parse(fact("version", "")),
+            kept=tuple(sorted(v for key, text in pairs if key == "kept" and (v := parse(text)))),
+            package=fact("package", ""),
+            readonly=bool(fact("readonly")),
+            size_bytes=int(fact("size") or 0),
+            free_bytes=int(fact("free") or 0) * 1024,
+            units=tuple(unit for key, unit in pairs if key == "unit"),
+        )
+    return programs
+
+
+def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
+    """Parse the answer of `CHECK_FLAGS`."""
+    parts = sections(answer)
+    return tuple(
+        RefusedSetting(kind, "".join(section.words[:1]), " ".join(section.words[1:]), section.text.strip())
+        for kind in ("flag", "item", "ignored", "other")
+        for section in parts.get(kind, ())
+    )
+
+
+def in_use(found: ClusterServices, components: Collection[str] = COMPONENTS) -> Iterator[tuple[str, SystemdService]]:
+    """Yield host and service, in the order of the components. A unit that is stopped and disabled is not in use."""
+    for component in (component for component in COMPONENTS if component in components):
+        yield from ((host, s) for host, s in found.of(component).items() if s.runs or s.enabled)
+
+
+def tool_names(found: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
+    """Return the clients that follow a service's version, as paths or names for `PROGRAMS`."""
+    if service.component == ETCD:
+        return tuple(f"{service.program.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
+    leading = API_SERVER if found.hosts[host].of(API_SERVER) else KUBELET
+    return ("kubectl",) if service.component == leading else ()
+
+
+def member_of(etcd: EtcdFacts, service: SystemdService) -> Member | None:
+    """Return the member that a service runs. Source: etcd's default for `--name` is `default`."""
+    peers = service.urls("initial-advertise-peer-urls")
+    return next(iter(members_of_node(etcd.members, service.flags.get("name", "default"), peers)), None)
+
+
+def leads(etcd: EtcdFacts, service: SystemdService) -> bool:
+    """Return whether a service runs the etcd leader."""
+    member = member_of(etcd, service)
+    return member is not None and member.id in {status.leader for status in etcd.statuses}
+
+
+def etcd_path(current: Version, offered: Iterable[Version]) -> tuple[Version, ...]:
+    """Return the versions that etcd goes through: the newest patch of its minor, and of each next one without a gap."""
+    # Source: etcd, "Upgrading etcd clusters and applications": one minor version at a time, from the newest patch.
+    newest = {version.line: version for version in sorted(offered) if version.released and version > current}
+    path = [newest[current.line]] if current.line in newest else []
+    line = (current.major, current.minor + 1)
+    while line in newest:
+        path.append(newest[line])
+        line = (line[0], line[1] + 1)
+    return tuple(path)
+
+
+def why_not_to(etcd: EtcdFacts, to: Version) -> str:
+    """Return why no member may start with this version yet; "" if one may."""
+    # Source: etcd 3.6, `server/etcdserver/version`: the leader raises the version of the cluster some seconds after the
+    # last member has a new one; the version of the storage follows. Before 3.6 there is none.
+    for status in etcd.statuses:
+        for version in filter(None, map(parse, (status.version, status.storage_version))):
+            if version.line < (to.major, to.minor - 1):
+                return f"{status.endpoint} is still at etcd {version}, more than one minor version before {to}"
+    return ""
+
+
+def settings_diff(service: SystemdService, refused: Iterable[RefusedSetting]) -> str:
+    """Return the changes to a service's settings that a new binary requires, as a diff by file."""
+    files: dict[str, list[RefusedSetting]] = {}
+    for setting in (setting for setting in refused if setting.name):
+        files.setdefault(setting.file, []).append(setting)
+    lines = []
+    for file, settings in files.items():
+        lines.append(f"--- {file or service.unit}")
+        items = {setting.name for setting in settings if setting.kind == "item"}
+        lines += [f"-  {_as_written(service, setting.name, file)}" for setting in settings if setting.kind != "item"]
+        for name, value in service.next_flags.items() if file != service.config_file or not file else ():
+            given = {item: item.partition("=")[0].rpartition(":")[2] for item in value.split(",")}
+            if gone := items & set(given.values()):
+                rest = ",".join(item for item, key in given.items() if key not in gone)
+                lines += [f"-  --{name}={value}", *([f"+  --{name}={rest}"] if rest else [])]
+        lines += [f"-  {name}: …" for name in sorted(items) if file and file == service.config_file]
+    return "\n".join(lines)
+
+
+def _as_written(service: SystemdService, name: str, file: str) -> str:
+    value = service.next_flags.get(name, "…")
+    if file and file == service.config_file:
+        return f"{name}: {value}"
+    variable = service.component == ETCD and file and not file.endswith((".service", ".conf"))
+    return f"ETCD_{name.upper().replace('-', '_')}={value}" if variable else f"--{name}={value}"

@@ -1,0 +1,51 @@
+"""The detected systemd services, as text and as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator.cluster.facts.services import ETCD
+from orchestrator.commands.upgrade.schema import RecognisedService
+from orchestrator.commands.upgrade.services.facts import PlacedService
+from orchestrator.kube.versions import Version
+from orchestrator.output.bodies import build
+from orchestrator.output.text import columns
+from orchestrator.text import names
+
+
+def document(services: Sequence[PlacedService]) -> list[RecognisedService]:
+    """Return the services for a JSON document."""
+    return [
+        build(
+            RecognisedService,
+            placed.service,
+            host=placed.host,
+            version=str(placed.service.version or ""),
+            files=list(filter(None, (*placed.service.files, placed.service.config_file))),
+            flags=dict(sorted(placed.service.flags.items())),
+        )
+        for placed in services
+    ]
+
+
+def table(services: Sequence[PlacedService], *, wide: bool = False) -> list[str]:
+    """Return a table with one row for all hosts that run the same service. Flags are only in the JSON document."""
+    hosts: dict[tuple[str, str, str], list[str]] = {}
+    for placed in services:
+        service = placed.service
+        unit = "" if service.unit == f"{service.component}.service" else f" ({service.unit})"
+        version = f"{service.version or 'unknown'}{'' if service.runs else ', stopped'}"
+        program = service.program + ("" if service.user == "root" else f" as {service.user}")
+        hosts.setdefault((service.component + unit, version, program), []).append(placed.host)
+    rows = [(*row, names(on)) for row, on in hosts.items()]
+    return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)
+
+
+def etcd_line(services: Sequence[PlacedService], path: Sequence[Version]) -> list[str]:
+    """Return a line with the versions that etcd goes through; none if etcd is not a service."""
+    versions = [placed.service.version for placed in services if placed.component == ETCD and placed.service.version]
+    if not versions:
+        return []
+    if not path:
+        return [f"etcd stays at {min(versions)}; to upgrade it, add a newer release to --files"]
+    return [f"etcd {' → '.join(map(str, (min(versions), *path)))}"]

@@ -1,0 +1,83 @@
+"""Prepare the rollback of a host with systemd services, to the binaries that its upgrade kept."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from orchestrator import suggest
+from orchestrator.cluster.cached import use_ssh_like
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_at_work
+from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, ClusterServices
+from orchestrator.cluster.inventory import runs_on
+from orchestrator.cluster.topology import Topology, discover_offline
+from orchestrator.commands.upgrade.services import facts
+from orchestrator.commands.upgrade.services import plan as planner
+from orchestrator.commands.upgrade.services.command import read_layout, with_leaders
+from orchestrator.commands.upgrade.services.rollback_target import rollback_target
+from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.situation import select_hosts
+from orchestrator.engine import runs
+from orchestrator.errors import ApiUnreachable, Locked, Refused
+
+if TYPE_CHECKING:
+    from orchestrator.cluster.connection import Connection
+    from orchestrator.engine.plan import Plan
+    from orchestrator.kube.model import Node
+    from orchestrator.kube.versions import Version
+    from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+
+
+def prepare(
+    app: Connection, host: str, nodes: Sequence[Node] | None, options: MaintenanceOptions, say: Callable[[str], None]
+) -> tuple[Version, Plan] | None:
+    """Return the version to roll back to, and the plan; None if the host needs a kubeadm rollback instead.
+
+    `nodes` is None if no API server responds.
+    """
+    reader, found = app.reader, _find(app, host, nodes)
+    by_kubeadm = not found.of(API_SERVER)
+    if by_kubeadm and host not in found.of(ETCD):
+        return None
+    if host in found.unreached:
+        raise Refused(f"{host} is unreachable: {found.unreached[host][0]}", remedy=found.unreached[host][1])
+    select_hosts(tuple(found.hosts), [host])
+    layout, etcd = read_layout(reader, found, [host], (ETCD,) if by_kubeadm else COMPONENTS)
+    # On a kubeadm control plane node, etcd is only rolled back while its own upgrade is incomplete.
+    versions = {placed.service.running for placed in layout.of(ETCD)}
+    if by_kubeadm and found.hosts[host].node and len(versions) == 1 and None not in versions:
+        return None
+    if running := parse_at_work(reader.ask(host, queries.KEPT)):
+        find, resume = suggest.orchestrator("runs"), suggest.orchestrator("resume RUN")
+        raise Refused(
+            f"commands are still running on {host}: {', '.join(running)}",
+            remedy=f"wait for them, or find their run with `{find}` and continue it with `{resume}`",
+        )
+    if nodes is None:
+        say("The API is down, so nothing is drained and cordons are left as they are.")
+    else:
+        layout = with_leaders(reader, layout)
+    target = rollback_target(layout, host, etcd, nodes or ())
+    if target.note:
+        say(target.note)
+    paths = [path for placed in target.services for path in placed.tools.values()]
+    tools = facts.parse_programs(reader.ask(host, facts.PROGRAMS, *paths))
+    kept = [path for path, tool in tools.items() if target.to in tool.kept]
+    return target.to, planner.rollback(layout, target.services, target.to, kept, options, api_down=nodes is None)
+
+
+def _find(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
+    """Find the services if kubeadm does not manage the cluster, or the last upgrade switched some on this host."""
+    run = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
+    switched = run is not None and any(step.node == host for step in run.plan.steps_of(SwitchParams))
+    if nodes is not None:
+        has_services = switched or not app.reader.kubeadm_configuration()
+        return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()
+    if run is None or not switched:
+        return ClusterServices()
+    if busy := runs.active_run(app.session.server):
+        raise Locked(f"{busy} is still running on this cluster", remedy="stop it with Ctrl-C, and try again")
+    use_ssh_like(app, run)
+    app.session.answered = True  # so that an API server that comes back gets its time to start
+    return discover_offline(app, ApiUnreachable("no API server responds", remedy="")).services()

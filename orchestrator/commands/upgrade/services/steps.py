@@ -1,0 +1,262 @@
+"""The step that switches a service to another version of its binary."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.addresses import split_url
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_api
+from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.services import read_service
+from orchestrator.commands.upgrade.services.facts import member_of, why_not_to
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
+from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.etcd.members import find_problems, without_absent
+from orchestrator.maintenance.etcd.membership import has_quorum_without
+from orchestrator.maintenance.etcd.quorum import QUORUM_WAIT_S, ask_members, read_members, wait_for_quorum_without
+from orchestrator.maintenance.eviction.filters import PodAction
+from orchestrator.maintenance.eviction.judging import judge_pods
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.eviction.placement import ignores_cordon
+from orchestrator.maintenance.health.baseline import waiting_text
+from orchestrator.maintenance.packages import steps as packages
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.shell import script
+from orchestrator.text import names
+
+SWITCH = script(__file__, "switch.sh")
+#: How long a new process must stay up, or the host rolls back. The binaries check their settings in the first second.
+LASTS_S = 3
+#: How long a process that stays up may take to become ready.
+READY_S = 300.0
+#: The exit codes of `SWITCH` if the old binary is running again, and if nothing runs.
+SWITCHED_BACK, STILL_DOWN = 3, 4
+#: This many restarts by systemd count as a crash loop. A single one may be due to API downtime.
+CRASHES = 3
+
+
+class SwitchParams(Params, frozen=True):
+    """A service, and the version that it gets. The binaries are already on the host."""
+
+    ACTION = "service.switch"
+
+    component: str
+    unit: str
+    program: str
+    version: str
+    tools: tuple[str, ...] = ()  # the paths of clients that get the same version
+    servers: dict[str, str] | None = None  # host -> the unit of its API server, for the version skew policy
+    after: dict[str, str] | None = None  # host -> the id of the step that upgrades its API server
+    members: tuple[str, ...] = ()  # the hosts of etcd, if the step restarts a member
+    elected: bool = False  # the component has a leader
+    drain: DrainParams | None = None  # the parameters of the node's drain, if the step needs one
+    drained: str = ""  # the id of the drain's step
+    close_connections: bool = True  # close the connections of a server that stops
+    rollback: bool = False
+
+
+class SwitchService:
+    """Switch a service's binary, restart the service, and wait until it is ready."""
+
+    params = SwitchParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def probe(self, reader: ClusterReader, step: Step[SwitchParams]) -> Facts:
+        params, service, job = step.params, _read(reader, step), packages.job_status(reader, step)
+        has_version = str(service.running) == params.version and str(service.installed) == params.version
+        facts: dict[str, Any] = {
+            "installed": str(service.installed or ""),
+            "running": str(service.running or ""),
+            "switched": has_version and not service.replaced and (job.state == "absent" or job.succeeded),
+            "trace": job.state,
+        }
+        if facts["switched"]:
+            return facts | {"problem": _why_not_ready(reader, step, service)}
+        servers = {name: read_service(reader, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
+        facts["servers"] = {name: str((server and server.version) or "") for name, server in servers.items()}
+        if params.drain:
+            pods = judge_pods(reader, step.node, params.drain, self._clock.wall()).having(PodAction.EVICT)
+            facts["unschedulable"] = reader.node(step.node).unschedulable
+            facts["left"] = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
+        return facts
+
+    def decide(self, facts: Facts, step: Step[SwitchParams], previous: Previous) -> Decision:
+        """Blocked if the version skew policy forbids the version, or the node is not drained."""
+        params = step.params
+        if facts["switched"]:
+            return (
+                Needed(facts["problem"])
+                if facts["problem"]
+                else Done(f"{params.component} {params.version} is running")
+            )
+        work = f"{params.component} {facts['running'] or 'not running'} to {params.version}"
+        if facts["trace"] == "running":
+            return Needed(f"{work} (already started)")
+        return _skew(facts, step, work) or _not_drained(facts, step, work) or Needed(work)
+
+    def apply(self, writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
+        if not facts["switched"]:
+            if step.params.component != ETCD and step.params.members:  # a new kubelet restarts an etcd in a pod
+                wait_for_quorum_without(writer, step, facts, run)
+            elif step.params.component == ETCD and facts["trace"] != "running":
+                _wait_for_other_members(writer, step, run)
+            run.guard()
+            if step.params.component in (ETCD, API_SERVER):
+                run.emit("step.progress", doing=f"restarting {step.params.component}", api_down=True)
+            _switch(writer, step, facts, run)
+        _wait_until_ready(writer, step, run)
+
+
+def _read(reader: ClusterReader, step: Step[SwitchParams]) -> SystemdService:
+    service = read_service(reader, step.node, step.params.component, step.params.unit)
+    if service is None:
+        text = f"{step.node}: the unit {step.params.unit} is missing or masked"
+        plan_again = suggest.orchestrator("upgrade plan")
+        raise Refused(text, remedy=f"restore the unit and resume the run, or plan again: {plan_again}")
+    return service
+
+
+def _skew(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
+    """Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer."""
+    params, version = step.params, packages.target_version(step)
+    oldest_minor = version.minor - 1 if params.component == API_SERVER else version.minor
+    for name, text in facts["servers"].items():
+        server = parse(text)
+        if server is None or server.minor < oldest_minor:
+            return Blocked(
+                f"{step.node}: {params.component} {version} is too new for the API server on {name} ({text or '?'})",
+                f"upgrade the API server on {name} first",
+                until=(params.after or {}).get(name, ""),
+                then=work,
+            )
+    return None
+
+
+def _not_drained(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
+    if not facts.get("unschedulable", True):
+        reason = f"{step.node} is not cordoned"
+    elif facts.get("left"):
+        reason = f"{step.node} is not drained; it still runs {names(facts['left'])}"
+    else:
+        return None
+    return Blocked(reason, "resume the run to cordon and drain the node", until=step.params.drained, then=work)
+
+
+def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
+    """Wait until the other etcd members have a quorum, and a version that is compatible with the new one."""
+    service, to = _read(reader, step), packages.target_version(step)
+
+    def why_not() -> str:
+        try:
+            speaker, etcd = ask_members(reader, sorted(step.params.members, key=step.node.__eq__))
+        except (FactUnreadable, HostError) as err:
+            return f"no etcd member responds; {err}"
+        if not speaker:
+            return "no etcd member responds"
+        member = member_of(etcd, service)
+        return has_quorum_without(etcd, [member.id] if member else []) or why_not_to(etcd, to)
+
+    # Starting a member that is down cannot cost the quorum.
+    if (service.runs or not step.params.rollback) and (why := poll_until_clear(run, why_not, QUORUM_WAIT_S)):
+        status = suggest.orchestrator("etcd status")
+        raise Refused(
+            f"{step.node}: cannot restart its etcd member: {why}",
+            remedy=f"find the unhealthy member with `{status}` and repair it, then resume",
+        )
+
+
+def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
+    params, service = step.params, _read(writer, step)
+    before = run.before.get("installed", "")
+    back = "" if params.rollback or before == params.version else before
+    port = _client_port(service) if params.close_connections else ""
+    words = [params.unit, params.program, params.version, back, str(LASTS_S), port, *params.tools]
+    try:
+        done = packages.run_job(
+            writer, step, ["sh", "-c", SWITCH, "sh", *words], run, restart=facts["trace"] == "ended"
+        )
+    except HostError as err:
+        err.remedy = f"{err.remedy}\n{_recovery_hint(step, switched=True)}"
+        raise
+    if done.rc:
+        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
+        states = {
+            SWITCHED_BACK: f"\nrolled back: {back} is running",
+            STILL_DOWN: f"\n{back} was restored, but also fails",
+        }
+        state = states.get(done.rc, "") if back else ""
+        raise CommandFailed(
+            f"{step.node}: {params.component} {params.version} failed to start: {said}{state}",
+            remedy=_recovery_hint(step, switched=done.rc != SWITCHED_BACK),
+            rc=done.rc,
+        )
+
+
+def _client_port(service: SystemdService) -> str:
+    if service.component == ETCD:
+        return next((split_url(url)[1] for url in service.urls("listen-client-urls")), "2379")
+    return service.flags.get("secure-port", "6443") if service.component == API_SERVER else ""
+
+
+def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
+    params, first = step.params, _read(reader, step)
+    renewals: set[float] = set()
+
+    def fail(why: str) -> GoalNotReached:
+        text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
+        return GoalNotReached(text, remedy=_recovery_hint(step, switched=True))
+
+    def why_not() -> str:
+        try:
+            service = _read(reader, step)
+            if service.restarts >= first.restarts + CRASHES or service.state.startswith(("failed", "inactive")):
+                raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
+            if not params.elected or not service.runs:
+                return _why_not_ready(reader, step, service)
+            # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
+            lease = reader.leader_lease(params.component)
+        except OrchestratorError as err:
+            return waiting_text(err)[0]
+        renewals.add(lease.at if lease else 0.0)
+        return "" if len(renewals) > 1 else f"no {params.component} has renewed the lease yet"
+
+    if why := poll_until_clear(run, why_not, READY_S):
+        raise fail(why)
+
+
+def _why_not_ready(reader: ClusterReader, step: Step[SwitchParams], service: SystemdService) -> str:
+    """Return why a service is not ready; "" if it is. Kubelets are covered by the health checks."""
+    if not service.runs:
+        return f"{service.unit} is {service.state}"
+    try:
+        if service.component == API_SERVER:
+            return parse_api(reader.ask(step.node, queries.API, "0"))[0]
+        return _why_not_member(reader, step.node, service, service.running) if service.component == ETCD else ""
+    except FactUnreadable as err:  # a starting server gives incomplete responses
+        return str(err)
+
+
+def _why_not_member(reader: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
+    etcd = read_members(reader, [host])
+    member = member_of(etcd, service)
+    status = etcd.answered.get(member.id) if member else None
+    if status is None or parse(status.version) != version:
+        return "its etcd member is not responding yet"
+    return "; ".join(find_problems(without_absent(etcd)))
+
+
+def _recovery_hint(step: Step[SwitchParams], *, switched: bool) -> str:
+    """Return the commands to find the cause, and to roll back."""
+    lines = [f"to see why, run on {step.node}: `journalctl -u {step.params.unit} -n 50`"]
+    if not step.params.rollback:
+        what = "to roll back" if switched else "to also roll back its other services"
+        lines.append(f"{what}: {suggest.orchestrator('upgrade rollback', step.node)}")
+    return "\n".join(lines)

@@ -1,0 +1,140 @@
+"""Read what every upgrade's preflight checks need, whether the components are static pods or services."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_clock, parse_host
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.preflight import removed_apis
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import BadUsage, OrchestratorError
+from orchestrator.kube.metrics import requested_deprecated_apis
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import UpgradePath, Version, parse
+from orchestrator.maintenance.etcd.members import EtcdFacts
+from orchestrator.maintenance.eviction.filters import PodAction
+from orchestrator.maintenance.eviction.judging import judge_pods
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.forecast.survey import survey_plan
+
+
+@dataclass(frozen=True, slots=True)
+class HostSurvey:
+    """The facts collected from a cluster's hosts."""
+
+    nodes: tuple[Node, ...]
+    hosts: Mapping[str, HostFacts]  # reachable hosts
+    clocks: Mapping[str, float]  # host -> seconds that its clock is ahead of this machine's
+    unreachable: Mapping[str, OrchestratorError]  # node -> why its host is unreachable
+
+
+def survey_hosts(app: Connection, nodes: tuple[Node, ...]) -> HostSurvey:
+    """Collect facts from the hosts of all nodes."""
+
+    def read(node: Node) -> tuple[HostFacts, float]:
+        host = parse_host(node.name, app.reader.ask(node.name, queries.EXAMINE))
+        return replace(host, layout=app.reader.layout(node.name)), read_clock(app, node.name)
+
+    outcomes = attempt_all(nodes, read)
+    hosts = {o.item.name: o.value[0] for o in outcomes if o.value}
+    clocks = {o.item.name: o.value[1] for o in outcomes if o.value}
+    return HostSurvey(nodes, hosts, clocks, {o.item.name: o.error for o in outcomes if o.error})
+
+
+def read_clock(app: Connection, host: str) -> float:
+    """Return how far a host's clock is ahead. The connection must already be open, to keep latency low."""
+    before = app.clock.wall()
+    answer = app.reader.ask(host, queries.CLOCK)
+    return parse_clock(host, answer, (before, app.clock.wall()))
+
+
+def select_hosts(known: tuple[str, ...], names: Sequence[str]) -> tuple[str, ...]:
+    """Return the named hosts in the order of `known`; all hosts if there are no names."""
+    for name in names:
+        if name not in known:
+            close = difflib.get_close_matches(name, known)
+            remedy = f"did you mean {' or '.join(close)}?" if close else f"the nodes are {', '.join(known[:20])}"
+            raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=remedy)
+    return tuple(name for name in known if name in names) if names else known
+
+
+def parse_target(to: str, current: Version) -> Version:
+    """Parse `--to`. Without one, the target is the next minor version."""
+    wanted = parse(to) if to else Version(current.major, current.minor + 1, 0)
+    if wanted is None:
+        raise BadUsage(f'invalid --to "{to}"', remedy="use a minor or patch version, such as 1.37 or 1.37.2")
+    return wanted
+
+
+def read_situation(
+    app: Connection, survey: HostSurvey, plan: Plan, control_planes: Sequence[str], current: Version, path: UpgradePath
+) -> Situation:
+    """Read API servers, pods and the use of APIs. The facts of etcd, packages and kubeadm stay empty."""
+    reader, now, last = app.reader, app.clock.wall(), path[-1].to if path else None
+    drains = {step.node: judge_pods(reader, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
+    surveyed = survey_plan(reader, plan, now)
+    facts = surveyed.facts
+    return Situation(
+        nodes=survey.nodes,
+        hosts=survey.hosts,
+        clocks=survey.clocks,
+        unreachable={name: (str(err), err.remedy) for name, err in survey.unreachable.items()},
+        etcd=EtcdFacts(),
+        api_problems=run_all(control_planes, partial(_api_problem, reader)),
+        available={},
+        kubeadm_checks={},
+        manifest_diffs={},
+        pods=facts.pods,
+        budgets=facts.budgets,
+        # The forecast can do without workloads, but health checks cannot, so raise the permission error here.
+        workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
+        forecast=surveyed.forecast,
+        refused_pods={
+            node: {v.pod.key: v.reasons for v in pods.having(PodAction.REFUSE) if v.pod.key not in pods.jobs}
+            for node, pods in drains.items()
+        },
+        deprecated_requests=_deprecated_apis(reader, control_planes),
+        removed_api_uses=reader.field_manager_uses(removed_apis.until(current, last)) if last else (),
+        configuration="",
+        unreadable_objects=_unreadable_objects(reader, current, last) if last else (),
+        hops=path,
+        upgrading=(),
+        now=now,
+    )
+
+
+def _unreadable_objects(
+    reader: ClusterReader, current: Version, to: Version
+) -> tuple[tuple[removed_apis.RemovedFeature, int], ...] | None:
+    """Count objects that the new version cannot read; None if this user may not see the counts."""
+    kinds = removed_apis.unreadable(current, to)
+    counts = reader.object_counts() if kinds else {}
+    return None if counts is None else tuple((kind, counts[kind.name]) for kind in kinds if counts.get(kind.name, 0))
+
+
+def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...] | None:
+    """Return the deprecated APIs that clients requested from any API server; None if no API server reports them."""
+
+    def ask(name: str) -> tuple[str, ...]:
+        answer = sections(reader.ask(name, queries.REQUESTED))["requested"]
+        return requested_deprecated_apis("\n".join(section.text for section in answer))
+
+    answers = [o.value for o in attempt_all(control_planes, ask) if o.value is not None]
+    own = reader.deprecated_apis_in_use()
+    return tuple(sorted(set().union(own or (), *answers))) if answers or own is not None else None
+
+
+def _api_problem(reader: ClusterReader, name: str) -> str:
+    try:
+        return parse_api(reader.ask(name, queries.API, "0"))[0]
+    except OrchestratorError as err:
+        return str(err)

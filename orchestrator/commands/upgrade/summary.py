@@ -1,0 +1,307 @@
+"""What an upgrade or a rollback will do, on one screen: for its confirmation, and for `upgrade plan`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+from orchestrator.accepting import shown_name
+from orchestrator.cluster.unfinished import trial_output as trials
+from orchestrator.commands.upgrade import output
+from orchestrator.commands.upgrade.preflight.all_checks import HIDING
+from orchestrator.commands.upgrade.services import output as services
+from orchestrator.commands.upgrade.trial.facts import TrialPhase
+from orchestrator.kube.versions import minor
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.findings import (
+    Finding,
+    Severity,
+    accept_flags,
+    findings_text,
+    group_findings,
+    is_accepted,
+    is_hidden_note,
+)
+from orchestrator.maintenance.rolling.durations import estimated_duration, restarts_api
+from orchestrator.maintenance.system import output as systems
+from orchestrator.output.text import count, wrapped
+from orchestrator.text import names
+
+if TYPE_CHECKING:
+    from orchestrator.commands.upgrade.command import PreparedUpgrade
+    from orchestrator.commands.upgrade.rollback.command import PreparedRollback
+    from orchestrator.engine.plan import Lane, Plan
+    from orchestrator.maintenance.rolling.durations import Durations
+    from orchestrator.suggest import Suggestion
+
+_WIDTH, _MAX_ROWS, _MAX_NAMES = 80, 9, 3
+_INDENT = " " * len("  1. ")
+#: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
+_ACTIVITIES = {
+    "packages.key": "renew signing key",
+    "node.drain": "drain",
+    "kubelet.upgrade": "upgrade kubelet",
+    "kubeadm.rollback": "roll back control plane",
+    "system.install": "update OS",
+    "system.update": "update OS",
+    "system.reboot": "reboot",
+    "replace.create": "create machine",
+    "machine.join": "join",
+    "remove.node": "remove",
+    "replace.destroy": "destroy machine",
+}
+#: Actions that concern the whole cluster, whichever node runs them.
+_CLUSTER_ACTIVITIES = {"etcd.snapshot": "Back up etcd", "run.pause": "Pause until you resume the run"}
+#: The outline lists new and old machines separately, although the plan alternates between them.
+_STRATEGY_NOTES = {"replace": "each worker is drained once its new one is up"}
+
+
+# ---- screens --------------------------------------------------------------------------------------------------------
+
+
+def confirmation(upgrade: PreparedUpgrade, took: Durations, cluster: str, *, verbose: bool) -> str:
+    """Return what the user confirms. The findings themselves have been printed above it."""
+    lines = _overview(upgrade, took, cluster)
+    if warnings := _checks(f for f in upgrade.findings if f.severity is Severity.WARNING):
+        lines += _labelled("Warnings", f"{names(warnings)} (see above)")
+    return "\n".join(lines if verbose else [*lines, _more_with_verbose(upgrade.findings)])
+
+
+def plan_screen(
+    upgrade: PreparedUpgrade, took: Durations, cluster: str, apply: Suggestion, now: float, *, verbose: bool
+) -> str:
+    """Return the result of `upgrade plan`. It ends with a verdict and the next command, `apply`."""
+    blocks = [trial_status(upgrade, now), services.table(upgrade.services) if upgrade.services else []]
+    if upgrade.blocked_by_trial:
+        blocks.append([findings_text(upgrade.findings, ())])
+    elif upgrade.idle:
+        relevant = [f for f in upgrade.findings if f.check in (*HIDING, "RepositoryKey")]
+        blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
+    else:
+        blocks += [
+            ["Steps:", *output.waves(upgrade.plan, took)] if verbose else [],
+            _overview(upgrade, took, cluster),
+            findings_text(upgrade.findings, upgrade.accepted, verbose=verbose).splitlines(),
+            _verdict(upgrade, apply, verbose=verbose),
+        ]
+    return "\n\n".join("\n".join(block) for block in blocks if block)
+
+
+def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Collection[str]) -> str:
+    """Return what the user confirms before a rollback."""
+    plan = rollback.plan
+    restarted = [step.node for step in plan.steps() if restarts_api(step)]
+    if any(step.params.without_api for step in plan.steps()):
+        downtime = "the API is already down"
+    elif restarted and len(plan.control_planes) == 1:
+        downtime = f"yes, while the API server on {restarted[0]} restarts"
+    else:
+        downtime = "none expected"
+    title = f"Roll back {names(plan.nodes(), _MAX_NAMES)} in {cluster} to {rollback.to}"
+    lines = [
+        *wrapped(f"{title} ({estimated_duration(plan, {})})", 2),
+        *outline(plan),
+        *_labelled("API downtime", downtime),
+        *_labelled("DATA LOSS" if rollback.losses else "Data loss", ". ".join(rollback.losses) or "none"),
+    ]
+    if accepted:
+        lines += _labelled("Accepted", ", ".join(map(shown_name, accepted)))
+    return "\n".join(lines)
+
+
+def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
+    """Return a line about the trial in progress, if there is one."""
+    return wrapped(f"Trial {trials.describe(upgrade.trial, now)}", 2) if upgrade.trial else []
+
+
+def nothing_to_do(upgrade: PreparedUpgrade) -> str:
+    """Say that there is nothing to do, unless a failed check may be hiding a newer version."""
+    failed = (f for f in upgrade.findings if f.severity in (Severity.FORBIDDEN, Severity.ERROR))
+    if hiding := _checks(f for f in failed if f.check in HIDING):
+        return f"The cluster is at {upgrade.current}. Cannot check for a newer version until you fix {names(hiding)}."
+    if upgrade.behind:
+        return (
+            f"Nothing to do: the selected nodes are already at {upgrade.current}. Older nodes: {names(upgrade.behind)}"
+        )
+    return f"Nothing to do: the cluster is already at {upgrade.current}."
+
+
+def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[str]:
+    lines = [systems.text(upgrade.work, took), ""] if upgrade.work.targets else []
+    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, took)})", 2)
+    lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
+    if upgrade.why or upgrade.strategy != "rolling":
+        note = upgrade.why or _STRATEGY_NOTES.get(upgrade.strategy, "")
+        lines += _labelled("Strategy", f"{upgrade.strategy} ({note})" if note else upgrade.strategy)
+    lines += _labelled("API downtime", _api_downtime(upgrade))
+    lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
+    if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
+        to = upgrade.hops[0].to
+        emulated = minor(replace(to, minor=to.minor - 1))
+        lines += _labelled(
+            "Trial", f"the control plane emulates {emulated}; etcd, kubelets and addons are not upgraded"
+        )
+    if upgrade.phase is TrialPhase.FINISH:
+        lines += _labelled("Rollback", "no longer possible without data loss")
+    accepted = _checks(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
+    if at_risk := _workloads((f for f in upgrade.findings if f.severity is Severity.WARNING), AT_RISK):
+        accepted.append(f"{AT_RISK} ({names(at_risk, _MAX_NAMES)})")
+    if accepted:
+        lines += _labelled("Accepted errors", ", ".join(accepted))
+    return lines
+
+
+def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
+    if not upgrade.hops:
+        return f"Update {cluster}; Kubernetes stays at {upgrade.current}"
+    *via, to = (str(hop.to) for hop in upgrade.hops)
+    if upgrade.phase is TrialPhase.FINISH:
+        return f"End the trial and finish upgrading {cluster} to {to}"
+    start = "Start a trial upgrade of" if upgrade.phase else "Upgrade"
+    # After a partial upgrade, the API servers already have the target version.
+    origin = "" if str(upgrade.current) == to else f" from {upgrade.current}"
+    return f"{start} {cluster}{origin} to {to}" + (f" via {', '.join(via)}" if via else "")
+
+
+def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> list[str]:
+    lines = [] if verbose else [_more_with_verbose(upgrade.findings)]
+    if not upgrade.unaccepted:
+        warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
+        caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
+        return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
+    lines += wrapped(f"Not ready to upgrade: blocked by {', '.join(_checks(upgrade.unaccepted))}.", 2)
+    lines.append("Next: fix the problems above, then run this command again.")
+    if flags := accept_flags(upgrade.unaccepted):
+        words = [word for flag in flags for word in flag.split()]
+        lines.append(f"To upgrade anyway: {replace(apply, words=(*apply.words, *words))}")
+    return lines
+
+
+def _more_with_verbose(findings: Iterable[Finding]) -> str:
+    notes = group_findings(filter(is_hidden_note, findings))
+    return f"Use -v to see all steps and {count(len(notes), 'note')}." if notes else "Use -v to see all steps."
+
+
+def _labelled(label: str, text: str) -> list[str]:
+    column = len("Workload downtime: ")
+    first, *rest = wrapped(f"{'.' * (column - 1)} {text}", column)
+    return [f"{label}:".ljust(column) + first[column:], *rest]
+
+
+def _checks(findings: Iterable[Finding]) -> list[str]:
+    return list(dict.fromkeys(finding.check for finding in findings))
+
+
+# ---- downtime and duration ------------------------------------------------------------------------------------------
+
+
+def _api_downtime(upgrade: PreparedUpgrade) -> str:
+    by_check = {finding.check: finding for finding in upgrade.findings}
+    restarts = any(map(restarts_api, upgrade.plan.steps()))
+    outages = []
+    if restarts and (single := by_check.get("SingleControlPlane")):
+        each = " for each version" if len(upgrade.hops) > 1 else ""
+        outages.append(f"15-45s{each} while {single.where} is upgraded")
+    elif restarts and "EtcdQuorum" in by_check:
+        outages.append("up to a minute each time an etcd member restarts")
+    if upgrade.work.outages:
+        outages.append(f"while {names(list(upgrade.work.outages), _MAX_NAMES)} reboots")
+    if len(outages) == 1 and not upgrade.work.outages:
+        return f"{outages[0]}; pods keep running"
+    return ", and ".join(outages) or "none expected"
+
+
+def _workload_downtime(findings: Sequence[Finding]) -> str:
+    if down := _workloads(findings, "ApplicationsDown", AT_RISK):
+        return names(down, _MAX_NAMES)
+    if unknown := _workloads(findings, "ApplicationsUnknown"):
+        return f"possible for {names(unknown, _MAX_NAMES)}"
+    if any(finding.check in ("ForecastIncomplete", "PodsRefused") for finding in findings):
+        return "unknown"
+    return "none expected"
+
+
+def _workloads(findings: Iterable[Finding], *checks: str) -> list[str]:
+    return [name for finding in findings if finding.check in checks for name in finding.workloads]
+
+
+# ---- what happens in which order ------------------------------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class _Row:
+    """Nodes that go through the same activities."""
+
+    activities: str
+    version: str = ""
+    nodes: list[str] = field(default_factory=list)  # empty if the activity concerns the whole cluster
+    parallel: int = 1
+
+
+def outline(plan: Plan) -> list[str]:
+    """Return a short numbered list of what the plan does to which nodes."""
+    rows = _rows(plan)
+    several_versions = len({row.version for row in rows if row.version}) > 1
+    cells = []
+    for row in rows[:_MAX_ROWS]:
+        remarks = [f"to {row.version}"] if several_versions and row.version else []
+        if len(row.nodes) > 1:
+            remarks.append(_pace(row))
+        cells.append((names(row.nodes, _MAX_NAMES), row.activities, f" ({', '.join(remarks)})" if remarks else ""))
+    width = max((len(nodes) for nodes, _, _ in cells), default=0)
+    texts = [f"{nodes:<{width}}  {what}{remark}" if nodes else what for nodes, what, remark in cells]
+    if any(len(_INDENT + text) > _WIDTH for text in texts):
+        texts = [f"{nodes}{remark}:\n{_INDENT}  {what}" if nodes else what for nodes, what, remark in cells]
+    lines = [line for number, text in enumerate(texts, start=1) for line in f"{number:>3}. {text}".splitlines()]
+    if len(rows) > _MAX_ROWS:
+        lines.append(f"{_INDENT}... and {len(rows) - _MAX_ROWS} more")
+    return lines
+
+
+def _pace(row: _Row) -> str:
+    if row.parallel == len(row.nodes):
+        return "all at once"
+    return "one at a time" if row.parallel == 1 else f"{row.parallel} at a time"
+
+
+def _rows(plan: Plan) -> list[_Row]:
+    rows: list[_Row] = []
+    mergeable: dict[tuple[str, str, bool], _Row] = {}
+    control_planes = plan.control_planes
+    for wave in plan.waves:
+        in_wave: list[_Row] = []
+        for lane in wave.lanes:
+            for step in lane.steps:
+                if step.action in _CLUSTER_ACTIVITIES:
+                    rows.append(_Row(_CLUSTER_ACTIVITIES[step.action]))
+                    mergeable.clear()
+            activities = ", ".join(dict.fromkeys(_activities(lane, plan)))
+            if not activities:
+                continue
+            key = activities, _kubeadm_version(lane), lane.node in control_planes
+            if key not in mergeable or lane.node in mergeable[key].nodes:
+                mergeable[key] = _Row(activities, _kubeadm_version(lane))
+                rows.append(mergeable[key])
+            row = mergeable[key]
+            row.nodes.append(lane.node)
+            in_wave.append(row)
+            row.parallel = max(row.parallel, sum(other is row for other in in_wave))
+    return rows
+
+
+def _kubeadm_version(lane: Lane) -> str:
+    return next((s.params.version for s in lane.steps if s.action in ("kubeadm.upgrade", "kubelet.upgrade")), "")
+
+
+def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
+    for step in lane.steps:
+        activity = _ACTIVITIES.get(step.action, "")
+        if step.action == "kubeadm.upgrade" and restarts_api(step):
+            activity = "upgrade control plane"
+        elif step.action == "packages.downgrade":
+            activity = f"downgrade {step.params.packages[0]}"
+        elif step.action == "service.switch":
+            activity = f"{'upgrade' if plan.kind == 'upgrade' else 'roll back'} {step.id.rpartition(':')[2]}"
+        if activity:
+            yield f"{activity} if needed" if step.params.only_if else activity

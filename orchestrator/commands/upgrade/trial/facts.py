@@ -1,0 +1,188 @@
+"""What a trial allows, and what it means for the preflight checks. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from enum import StrEnum
+from posixpath import basename
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.emulation import FLAG, SINCE, Trial, configured_trial, running_trial
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.trial.plan import ReturningControlPlane
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import UpgradePath, Version, minor, parse
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.text import names
+
+#: Source: Kubernetes 1.32 is the first with version emulation, and with phases in `kubeadm upgrade apply`.
+FIRST = (1, 32)
+#: Findings about drains. A trial drains no node.
+_OF_DRAINS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
+#: The lines that a trial adds to a manifest.
+_ADDED = re.compile(rf"[-+] +(- --{FLAG}=.*|env:|- name: {SINCE}|value: \"\d{{4}}-[-\d]+T[:\d]+Z\")")
+_ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
+
+
+class TrialPhase(StrEnum):
+    """What a command does with a trial."""
+
+    NONE = ""
+    BEGIN = "begin"
+    FINISH = "finish"
+
+
+def find_trial(configuration: str, control_planes: Iterable[HostFacts]) -> Trial | None:
+    """Return the trial in progress. While it is being finished, or after a restore, only the manifests show it."""
+    manifests = (manifest for host in control_planes for manifest in host.manifests.values())
+    return configured_trial(configuration) or running_trial(manifests)
+
+
+def unemulated(host: HostFacts, emulated: Version) -> list[str]:
+    """Return the components on a control plane node that run a newer version without emulation."""
+    newer = (m for m in host.manifests.values() if m.name in CONTROL_PLANE and _newer(m.version, emulated))
+    return [manifest.name for manifest in newer if not running_trial([manifest])]
+
+
+def _newer(version: Version | None, emulated: Version) -> bool:
+    return version is not None and version.line > emulated.line
+
+
+def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[HostFacts], to: str) -> str:
+    """Return the `--to` of a command that starts or finishes a trial. Raise if the cluster does not allow that."""
+    servers = sorted(host.server for host in control_planes if host.server)
+    old = trial.emulated if trial else servers[0]
+    new = Version(old.major, old.minor + 1, 0)
+    if phase is TrialPhase.FINISH and trial is None:
+        apply = suggest.orchestrator("upgrade apply --to", minor(servers[-1]))
+        raise Refused("there is no trial to finish", remedy=f"to complete a partial upgrade: {apply}")
+    if phase is TrialPhase.FINISH and not _newer(servers[-1], old):
+        raise Refused(
+            f"the trial stopped before any control plane node reached {minor(new)}",
+            remedy=f"to continue the trial: {suggest.orchestrator('upgrade apply --trial')}\n"
+            f"to roll it back: {suggest.orchestrator('upgrade rollback')}",
+        )
+    wanted = parse(to)
+    if wanted and wanted.line != new.line:
+        raise Refused(
+            f'invalid --to "{to}": a trial can only go from {minor(old)} to {minor(new)}',
+            remedy=f"use --to {minor(new)}",
+        )
+    if new.line < FIRST:
+        raise Refused(f"Kubernetes {minor(new)} cannot emulate {minor(old)}", remedy="upgrade without --trial")
+    if phase is TrialPhase.BEGIN and (previous := [host.node for host in control_planes if unemulated(host, old)]):
+        raise Refused(
+            f"too late for a trial: {minor(new)} already runs on {names(previous)} without emulation",
+            remedy=suggest.orchestrator("upgrade finish" if trial else f"upgrade apply --to {minor(new)}"),
+        )
+    return to or (str(servers[-1]) if _newer(servers[-1], old) else minor(new))
+
+
+def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
+    """Return the path of `upgrade apply --trial`; () if all control plane nodes already run the trial's version."""
+    if len(path) > 1:
+        raise Refused(
+            f"some kubelets are too old for {path[-1].to}",
+            remedy=f"upgrade them first: {suggest.orchestrator('upgrade apply --to', path[0].to)}",
+        )
+
+    def arrived(to: Version) -> bool:
+        running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
+        return running == {to} and with_version(configuration, str(to)) == configuration
+
+    return tuple(hop for hop in path if not arrived(hop.to))
+
+
+# ---- preflight ------------------------------------------------------------------------------------------------------
+
+
+def without_trial_edits(situation: Situation) -> Situation:
+    """Ignore the manifest differences that a trial causes: its flag, and the older etcd."""
+
+    def edited(host: HostFacts, diff: str) -> str:
+        files = re.split(r"^(?=--- )", diff, flags=re.MULTILINE)
+        return "".join(file for file in files if _by_hand(file, old_etcd=_is_ahead(host))).rstrip("\n")
+
+    diffs = {name: edited(situation.hosts[name], diff) for name, diff in situation.manifest_diffs.items()}
+    return replace(situation, manifest_diffs=diffs)
+
+
+def _is_ahead(host: HostFacts) -> bool:
+    """Return whether kubeadm has a newer minor version than the kubelet, as it is during a trial."""
+    return host.running is not None and _newer(host.kubeadm, host.running)
+
+
+def _by_hand(diff: str, *, old_etcd: bool) -> bool:
+    title, *lines = diff.splitlines() or [""]
+    changed = [line for line in lines[1:] if line.startswith(("+", "-"))]
+    return not (old_etcd and "/etcd.yaml" in title) and not all(_ADDED.fullmatch(line) for line in changed)
+
+
+def findings(phase: TrialPhase, situation: Situation, found: Iterable[Finding]) -> Iterator[Finding]:
+    """Adapt the findings of the whole upgrade. They apply from the start, so that the trial can be finished."""
+    ahead = any(map(_is_ahead, situation.planes))
+    dropped = {*(_OF_DRAINS if phase is TrialPhase.BEGIN else ()), *(("EditedAddons",) if ahead else ())}
+    yield from (finding for finding in found if finding.check not in dropped)
+    if phase is TrialPhase.FINISH and ahead:
+        text = "CoreDNS, kube-proxy and etcd's manifest have not been checked for edits since the trial started"
+        remedy = "if you edited them during the trial, keep your changes with --patches"
+        yield Finding("EditedInTrial", Severity.NOTE, CLUSTER, text, remedy)
+    if phase is TrialPhase.BEGIN:
+        yield from _alpha_apis(situation.planes)
+
+
+def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
+    # Source: Kubernetes 1.36, `server/options/api_enablement.go`: "alpha api enabled with emulated version … this is
+    # unsupported".
+    for host in control_planes:
+        server = host.manifests.get("kube-apiserver")
+        if apis := _ALPHA_API.findall(server.flag("runtime-config") if server else ""):
+            text = f"alpha APIs are enabled ({names(apis)}): their objects may be unreadable after a rollback"
+            yield Finding("AlphaInTrial", Severity.WARNING, host.node, text, "disable them in --runtime-config")
+
+
+# ---- rollback -------------------------------------------------------------------------------------------------------
+
+
+def rollback_target(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Version) -> ReturningControlPlane:
+    """Choose the manifest backups from before the trial. `kept` is ordered newest first."""
+    if unemulated(host, emulated):
+        raise Refused(
+            f"the trial has already ended on {host.node}, so etcd may contain data in new formats",
+            remedy=suggest.orchestrator("upgrade finish"),
+        )
+    now = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
+    stay = {name: version for name, version in now.items() if version and version.line == emulated.line}
+    copies = _copies(kept, emulated, [name for name in CONTROL_PLANE if name not in stay])
+    versions = {*stay.values(), *copies.values()}
+    # Without a backup, the current manifest gets the older image. The trial has left the kubelet at that version.
+    uncopied = tuple(name for name in CONTROL_PLANE if name not in stay and f"{name}.yaml" not in map(basename, copies))
+    if not versions and host.kubelet and host.kubelet.line == emulated.line:
+        versions = {host.kubelet}
+    if len(versions) != 1 or not all(now[name] for name in uncopied):
+        raise Refused(
+            f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
+            remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
+        )
+    version = replace(versions.pop(), vendor="")
+    images = (f"{m.image.rpartition(':')[0]}:{version}" for m in host.manifests.values() if m.name in CONTROL_PLANE)
+    # The kubelet deletes images that no pod uses when the disk fills up. Source: Kubernetes, "Garbage Collection".
+    lacks_images = bool(copies or uncopied) and not set(images) <= host.images
+    return ReturningControlPlane(
+        host.node, version, tuple(copies), lacks_images, packages=host.source != "files", uncopied=uncopied
+    )
+
+
+def _copies(kept: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]) -> Mapping[str, Version]:
+    """Return the path of the latest copy of each component in that minor version, with its version."""
+    latest = {
+        name: (f"{run.directory}/{name}.yaml", run.versions[name])
+        for name in components
+        for run in reversed(kept)
+        if name in run.versions and run.versions[name].line == emulated.line
+    }
+    return dict(latest.values())

@@ -1,0 +1,90 @@
+"""Prepare the rollback of a trial: restore the old version, and keep all data in etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.commands.upgrade.rollback.checks import (
+    check_kubectl,
+    check_kubelets,
+    check_spare_programs,
+    read_control_plane,
+)
+from orchestrator.commands.upgrade.rollback.decryption import check_decryption
+from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
+from orchestrator.commands.upgrade.trial import facts
+from orchestrator.commands.upgrade.trial.plan import ReturningControlPlane, TrialRollback, rollback
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import BadUsage
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Version
+from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.transport.locate import network_address, provider_of
+
+
+def prepare(
+    app: Connection,
+    nodes: Sequence[Node],
+    node: str,
+    name: str,
+    *,
+    detour: bool,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> tuple[Version, Plan]:
+    """Return the old version, and a plan that rolls back `node`, or else all control plane nodes."""
+    reader = app.reader
+    planes = tuple(each.name for each in nodes if each.control_plane)
+    configuration = reader.kubeadm_configuration()
+    read = run_all(planes if configuration else (), lambda plane: read_control_plane(reader, plane, queries.EXAMINE))
+    hosts = {plane: host for plane, (host, _) in read.items()}
+    trial = facts.find_trial(configuration, hosts.values())
+    if trial is None:
+        raise BadUsage(
+            "there is no trial to roll back, and no node was given",
+            remedy=suggest.orchestrator("upgrade rollback", planes[0] if planes else "NODE", "--dry-run"),
+        )
+    # Broken API servers go first, so that the healthy ones keep serving.
+    serves = run_all([node] if node else planes, lambda plane: not parse_api(reader.ask(plane, queries.API, "0"))[0])
+    by_name = {each.name: each for each in nodes}
+    returning = tuple(
+        _with_location(facts.rollback_target(*read[plane], trial.emulated), by_name[plane])
+        for plane in sorted(serves, key=serves.__getitem__)
+    )
+    to = min(each.version for each in returning)
+    check_kubelets(nodes, to, "the cluster")
+    for each in returning:
+        check_spare_programs(hosts[each.name], each.version)
+        if each.uncopied:
+            say(f"{each.name}: kubeadm's backup is missing; using the current manifests with {each.version} images")
+        manifests = read_manifests(reader, each.name, each.version, each.manifests, each.uncopied)
+        check_decryption(app, manifests, choice, say)
+        check_settings(reader, manifests, choice, say)
+    members = [each.name for each in returning if "etcd" in hosts[each.name].components]
+    staying = [host for plane, host in hosts.items() if plane not in serves]
+    request = TrialRollback(
+        name,
+        planes,
+        returning,
+        member=members[0] if members and read_members(reader, members).statuses else "",
+        ends=all(_is_back(host, to) for host in staying),
+        detour=detour and len(planes) > 1,
+        keep_settings=choice.keeps,
+    )
+    if request.ends:
+        check_kubectl(reader, returning[0].name, to, choice.accept)
+    return to, rollback(request)
+
+
+def _with_location(returning: ReturningControlPlane, node: Node) -> ReturningControlPlane:
+    return replace(returning, address=network_address(node), provider=provider_of(node))
+
+
+def _is_back(host: HostFacts, to: Version) -> bool:
+    return host.server is not None and host.server.line == to.line

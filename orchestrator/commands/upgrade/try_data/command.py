@@ -1,0 +1,103 @@
+"""Run the data check for each version of an upgrade, and add its findings to the preflight's."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from pathlib import Path
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.commands.upgrade.command import PreparedUpgrade
+from orchestrator.commands.upgrade.plan import FETCH_S
+from orchestrator.commands.upgrade.trial.facts import TrialPhase
+from orchestrator.commands.upgrade.try_data import facts
+from orchestrator.commands.upgrade.try_data.schema import TriedData
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import HostError
+from orchestrator.maintenance.backups import recovery_set
+from orchestrator.maintenance.findings import unaccepted, worst_first
+from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE, StageFilesParams
+from orchestrator.maintenance.packages.steps import PrefetchParams
+from orchestrator.shell import script
+from orchestrator.text import without_passwords
+
+FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
+#: Leaves nothing behind, so a dry run may run it.
+TRY_DATA = define("try data", script(__file__, "try_data.sh"), 1800.0)
+_PULL_IMAGES = script(__file__, "pull_images.sh")
+
+
+def with_tried_data(
+    app: Connection, upgrade: PreparedUpgrade, accept: Collection[str], say: Callable[[str], None], *, fetch: bool
+) -> PreparedUpgrade:
+    """Check the current data with each new version. With `fetch`, a control plane node may pull and keep images."""
+    results: list[TriedData] = []
+    # Finishing a trial keeps the version, but stops emulating the old one.
+    new = (hop.to for hop in upgrade.hops if hop.to > upgrade.current or upgrade.phase is TrialPhase.FINISH)
+    for version in map(str, new):
+        node, program = _place(upgrade.plan, version)
+        if not node:  # only workers are upgraded
+            continue
+        say(f"Checking that {version} can read a copy of the data (on {node})")
+        try:
+            if program:
+                tried = facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, "", "", "", stdin=program))
+            else:
+                tried = _try_image(app, upgrade.plan, node, version, say, fetch=fetch)
+        except HostError as err:
+            tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
+        results.append(facts.without_known(tried, results))
+    found = [finding for tried in results for finding in facts.findings(tried)]
+    return replace(
+        upgrade,
+        findings=worst_first([*upgrade.findings, *found]),
+        unaccepted=worst_first([*upgrade.unaccepted, *unaccepted(found, accept)]),
+        accepted=tuple(sorted({*upgrade.accepted, *(f.check for f in found if f.check in accept)})),
+        tried_data=tuple(results),
+    )
+
+
+def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
+    """Return the first control plane node to get a version (not the etcd leader), and for a service its binary."""
+    for step in plan.steps_of(StageFilesParams):
+        for program in step.params.programs:
+            if (program.name, program.version) == (API_SERVER, version):
+                return step.node, Path(program.path)
+    pulling = (s.node for s in plan.steps_of(PrefetchParams) if s.params.images and s.params.version == version)
+    return next(pulling, ""), None
+
+
+def _try_image(
+    app: Connection, plan: Plan, node: str, version: str, say: Callable[[str], None], *, fetch: bool
+) -> TriedData:
+    parts = sections(app.reader.ask(node, FIND_IMAGE, version))
+    image, manifest = parts.text("wanted"), parts.text("manifest")
+    if not image:
+        return facts.not_tried(version, node, f"kubeadm did not list the image: {parts.text('said')}")
+    if image not in parts.text("there").split():
+        if not fetch:
+            check = suggest.orchestrator("upgrade plan --try-data --to", version.removeprefix("v"))
+            why = f"a dry run does not pull the image, but `{check}` does"
+            return facts.not_tried(version, node, why)
+        say(f"Pulling the {version} images on {node}")
+        if why := _fetch(app, plan, node, version, image):
+            return facts.not_tried(version, node, f"could not pull the images: {why}")
+    keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
+    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets))
+
+
+def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:
+    """Get an image as the upgrade would: from an archive of `--files`, else the registry. Return why that failed."""
+    host, staged = app.host(node), (s.params for s in plan.steps_of(StageFilesParams) if s.node == node)
+    if archive := next((each for params in staged for each in params.images if image in each.names), None):
+        argv = ["sh", "-c", IMPORT_IMAGE, "sh", *archive.images]
+        done = host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True)
+    else:
+        done = host.run(["sh", "-c", _PULL_IMAGES, "sh", version], timeout_s=FETCH_S, repeatable=True)
+    # Source: kubeadm ends each error with a line about stack traces.
+    lines = [line for line in done.stderr.decode(errors="replace").splitlines() if "stack trace" not in line]
+    return without_passwords(lines[-1] if lines else f"exit code {done.rc}")[:400] if done.rc else ""

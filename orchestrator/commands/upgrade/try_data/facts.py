@@ -1,0 +1,217 @@
+"""Parse and compare how the new and the current API server responded to a copy of the data. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import Section, Sections, sections
+from orchestrator.commands.upgrade.try_data.schema import ObjectProblem, TriedData
+from orchestrator.decoding import decoder
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.snapshots.contents import ROOT, parse_key
+from orchestrator.output.text import count
+
+UNREADABLE, REFUSED, NOT_CREATABLE = "DataUnreadable", "DataRefused", "DataNotCreatable"
+DAMAGED, NOT_TRIED, TRIED = "DataDamaged", "DataNotTried", "DataTried"
+HELP = suggest.orchestrator("help testing-first")
+#: Check -> its severity, and the templates of its text and its hint.
+_FINDINGS = {
+    UNREADABLE: (
+        Severity.ERROR,
+        "{version} cannot read {objects}; one such object breaks listing its whole kind",
+        "rewrite or delete each object. See: {help}",
+    ),
+    REFUSED: (
+        Severity.ERROR,
+        "{version} rejects {objects} that the current version accepts",
+        "fix these fields (for a Pod, in its controller's template), or delete the objects",
+    ),
+    NOT_CREATABLE: (
+        Severity.WARNING,
+        "{version} keeps serving {objects}, but would refuse to recreate them from Git or an export",
+        "fix these fields in your manifests",
+    ),
+    DAMAGED: (
+        Severity.WARNING,
+        "neither {version} nor the current version accepts {objects}",
+        "fix or delete them. See: {help}",
+    ),
+    NOT_TRIED: (Severity.WARNING, "{objects} could not be checked with {version}", ""),
+}
+#: Lines of a finding's details, of which 40 are printed; and the length of a message.
+_MOST_LINES, _MOST_CHARACTERS = 39, 400
+#: Errors caused by the copy, not by the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
+_OF_THE_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
+#: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
+_STORED_VALUE = re.compile(r"(is missing) in \\?'.*", re.DOTALL)
+_NOISE = re.compile(r'^Internal error occurred: | in scheme "[^"]*"')
+_QUOTED = re.compile(r"""["'`{\[](.*["'`}\]]|.*)""", re.DOTALL)
+_FAILED = {
+    "snapshot": "could not take an etcd snapshot",
+    "restore": "could not restore the snapshot",
+    "start": "the temporary etcd is not responding",
+    "keys": "could not read the EncryptionConfiguration",
+}
+
+
+class _StatusCause(msgspec.Struct):
+    field: str = ""
+    message: str = ""
+
+
+class _StatusDetails(msgspec.Struct):
+    causes: list[_StatusCause] = []
+
+
+class _FailureStatus(msgspec.Struct):
+    message: str = ""
+    details: _StatusDetails | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Objection:
+    """Why an API server did not accept an object."""
+
+    request: str  # `update` or `create`; `unserved` if the server has no such kind
+    status: int  # of HTTP
+    causes: tuple[tuple[str, str], ...]  # field and message; the field may be ""
+
+    @property
+    def invalid(self) -> bool:
+        """Whether the server read the object and rejected it."""
+        return self.status in (400, 403, 422)
+
+    @property
+    def unreadable(self) -> bool:
+        """Whether the server cannot decrypt or decode the object."""
+        return (self.request, self.status) == ("update", 500) and not _OF_THE_COPY.search(self.causes[0][1])
+
+    @property
+    def decides(self) -> bool:
+        """Whether the response is about the object, and not about the state of the server."""
+        return self.invalid or self.unreadable or self.request == "unserved"
+
+
+def not_tried(version: str, node: str, why: str) -> TriedData:
+    """Return the result of a data check that could not run."""
+    return TriedData(version, node, 0, why, [])
+
+
+def parse_try(version: str, node: str, answer: str) -> TriedData:
+    """Parse the answer of `try_data.sh`."""
+    parts = sections(answer)
+    asked = {section.words[0] for section in parts.get("asked", ())}
+    if "new" not in asked:
+        return not_tried(version, node, _failure(parts))
+    unready = {section.words[0] for section in parts.get("unready", ())}
+    new, present = (dict(map(_objection, parts.get(role, ()))) for role in ("new", "present"))
+    objects, prefix = parts["objects"][0].words
+    problems = []
+    for key, objection in new.items():
+        before = present.get(key)
+        check, causes = judge(objection, before, pod=key.startswith("pods/"))
+        if objection.request == "unserved" and "new" in unready and causes:
+            check, causes = NOT_TRIED, (("", "the server did not list all of its kinds"),)
+        elif "present" not in asked:
+            # Without a comparison, the copy may be at fault; and most that cannot be created never could.
+            check = NOT_TRIED
+            causes = tuple((field, f"{text}; could not compare with the current version") for field, text in causes)
+        named = parse_key(f"{ROOT}{key}".encode())
+        problems += [
+            ObjectProblem(check, named.kind, named.namespace, named.name, prefix + key, field, _shown(text, named.kind))
+            for field, text in causes
+        ]
+    return TriedData(version, node, int(objects), "", problems)
+
+
+def judge(new: Objection, present: Objection | None, *, pod: bool) -> tuple[str, tuple[tuple[str, str], ...]]:
+    """Return the check that an objection of the new server counts for, and the causes to report; often none."""
+    if new.request == "unserved":
+        # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
+        lost = present is None or present.request != "unserved"
+        return UNREADABLE, (("", "this version does not serve the kind"),) if lost else ()
+    if not new.decides or (present and not present.decides):
+        return NOT_TRIED, (present if present and new.decides else new).causes
+    if new.request == "create":
+        # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
+        # compared, because versions phrase their messages differently.
+        known = {field for field, _ in present.causes} if present and present.request == "create" else set()
+        causes = tuple(cause for cause in new.causes if cause[0] not in known)
+        # A drain evicts each Pod, and its controller has to create it again.
+        return REFUSED if pod else NOT_CREATABLE, causes
+    if new.unreadable and present and present.request == "unserved":
+        return UNREADABLE, tuple((field, f"{text}; only etcdctl can access it") for field, text in new.causes)
+    if present and present.request == "update" and (present.unreadable or (present.invalid and new.invalid)):
+        return DAMAGED, new.causes
+    return REFUSED if new.invalid else UNREADABLE, new.causes
+
+
+def _objection(section: Section) -> tuple[str, Objection]:
+    key, _, text = section.text.partition("\n")
+    request, code = section.words
+    try:
+        status = decoder(_FailureStatus).decode(text.encode())
+    except msgspec.DecodeError:  # none, or cut off
+        status = _FailureStatus()
+    listed = status.details.causes if status.details else []
+    causes = tuple(dict.fromkeys((cause.field, cause.message) for cause in listed if cause.field))
+    return key, Objection(request, int(code), causes or (("", status.message or f"the server returned HTTP {code}"),))
+
+
+def _shown(message: str, kind: str = "") -> str:
+    """Return a server's message as one short line, without stored values."""
+    message = _NOISE.sub("", _STORED_VALUE.sub(r"\1", message))
+    if kind == "Secret":
+        message = _QUOTED.sub("…", message)
+    if "conversion webhook for " in message:
+        message = "it needs a conversion webhook, which the copy does not call"
+    line = " ".join("".join(c if c.isprintable() else " " for c in message).split())
+    return line if len(line) <= _MOST_CHARACTERS else f"{line[: _MOST_CHARACTERS - 1]}…"
+
+
+def _failure(parts: Sections) -> str:
+    for section in parts.get("missing", ()):
+        return f"the host has no {section.words[0]}"
+    for section in parts.get("failed", ()):
+        last = section.text.strip().rpartition("\n")[2]
+        return f"{_FAILED[section.words[0]]}: {last}" if section.words[0] in _FAILED else last
+    said = re.sub(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ", "", parts.text("ended"))
+    return f"the API server stopped: {_shown(said)}" if said else "the API server did not respond"
+
+
+def without_known(tried: TriedData, earlier: Sequence[TriedData]) -> TriedData:
+    """Leave out the problems that earlier versions have, too."""
+    known = {(problem.check, problem.key, problem.field) for each in earlier for problem in each.problems}
+    return msgspec.structs.replace(
+        tried, problems=[p for p in tried.problems if (p.check, p.key, p.field) not in known]
+    )
+
+
+def findings(tried: TriedData) -> Iterator[Finding]:
+    """Return the findings of a data check. If it could not run, that is only a warning."""
+    if tried.failure:
+        text = f"the data check for {tried.version} could not run: {tried.failure}"
+        yield Finding(NOT_TRIED, Severity.WARNING, tried.node, text, f"see its requirements: {HELP}")
+        return
+    text = f"{tried.version} was checked against a copy of {count(tried.objects, 'object')}"
+    yield Finding(TRIED, Severity.NOTE, tried.node, text, "")
+    for check, (severity, text, remedy) in _FINDINGS.items():
+        if problems := [problem for problem in tried.problems if problem.check == check]:
+            objects = count(len({problem.key for problem in problems}), "object")
+            said = text.format(version=tried.version, objects=objects)
+            yield Finding(check, severity, CLUSTER, said, remedy.format(help=HELP), _detail(problems))
+
+
+def _detail(problems: Sequence[ObjectProblem]) -> str:
+    lines = [
+        ": ".join(filter(None, (f"{p.kind} {f'{p.namespace}/{p.name}'.lstrip('/')}", p.field, p.message)))
+        for p in problems[:_MOST_LINES]
+    ]
+    if more := len(problems) - len(lines):
+        lines.append(f"and {more} more: {suggest.orchestrator('upgrade plan --try-data -o json').keeping_options()}")
+    return "\n".join(lines)

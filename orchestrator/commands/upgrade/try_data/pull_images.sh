@@ -1,0 +1,4 @@
+# $1 a version
+# The installed kubeadm pulls the images of a newer version, too: their names follow from the cluster's configuration.
+. ./maintenance/packages/images.sh
+pull_images kubeadm "$1"

@@ -1,1 +1,0 @@
-"""`cordon`, `uncordon` and `drain`."""

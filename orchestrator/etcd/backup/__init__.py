@@ -1,1 +1,0 @@
-"""`etcd backup`, `list`, `verify`, `prune` and `pin`."""

@@ -1,3 +1,0 @@
-. ./etcd/manifests.sh
-manifest=$(manifest_of kube-apiserver)
-[ ! -r "$manifest" ] || cat "$manifest"

@@ -1,4 +1,0 @@
-. ./cluster/facts/frame.sh; . ./etcd/member.sh
-patience=60s
-if [ -n "$pid" ]; then ask keys etcdctl get / --prefix --keys-only; fi
-head end

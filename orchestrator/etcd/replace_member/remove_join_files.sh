@@ -1,4 +1,0 @@
-. ./steps/etcd_data.sh; . ./etcd/replace_member/join_files.sh
-rm -f -- "$join.conf" "$join.new" "$join.env" "$join.yaml"
-systemctl daemon-reload
-rm -f -- "$join.members"; rmdir -- "$(drop_ins etcd)" 2> /dev/null || true

@@ -1,5 +1,0 @@
-. ./hosts/detached_alive.sh
-dir=$1
-if [ -e "$dir/started" ] && [ ! -e "$dir/rc" ] && alive "$dir"; then exit 76; fi
-rm -rf -- "$dir"
-rmdir -- "$(dirname -- "$dir")" 2> /dev/null || true

@@ -1,0 +1,1 @@
+"""What commands are built from: findings, health checks, drains, packages, backups and more."""

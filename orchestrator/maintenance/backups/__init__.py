@@ -1,0 +1,1 @@
+"""Take backups of etcd, and test them."""

@@ -1,0 +1,22 @@
+# "$@": the kubelet's config files, and the files that the manifests' flags refer to
+set -u; umask 077
+. ./at_exit.sh; . ./cluster/facts/layout.sh; . ./maintenance/etcd/member_tools.sh
+dir=$(mktemp -d /var/lib/orchestrator.XXXXXX) || exit 1
+at_exit 'packed; rm -rf -- "$dir"'
+mkdir "$dir/tools"
+kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \
+  kubelet-config kube-proxy --ignore-not-found -o yaml > "$dir/configmaps.yaml" 2> /dev/null ||
+  rm -f "$dir/configmaps.yaml"
+client=$(tool etcdctl)
+[ -z "$client" ] || cp "$client" "$dir/tools/etcdctl"
+# The restore tool has the same name in every set, even if it is etcd 3.5's etcdctl.
+find_member_restore_tool
+[ -z "$restore_tool" ] || cp "$restore_tool" "$dir/tools/etcdutl"
+# For a manual rebuild. Source: minikube has all of the kubelet's flags in a drop-in.
+systemctl cat kubelet > "$dir/tools/kubelet-unit.txt" 2> /dev/null || rm -f "$dir/tools/kubelet-unit.txt"
+{
+  find -L "$pki" /etc/kubernetes/manifests /etc/kubernetes/*.conf -type f
+  for file; do [ ! -f "$file" ] || echo "$file"; done
+} 2> /dev/null | sed 's#^/##' | sort -u > "$dir/list"
+tar --create --dereference --file=- --directory=/ --files-from="$dir/list" --directory="$dir" tools \
+  $(cd "$dir" && ls configmaps.yaml 2> /dev/null)

@@ -1,0 +1,386 @@
+"""Back up etcd: check everything that a backup needs, find the result of a run, prune and pin snapshots."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import cast
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.topology import identifies_cluster
+from orchestrator.engine import journal, runs
+from orchestrator.engine.host import Host
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import (
+    ApiError,
+    ApiForbidden,
+    ApiUnauthorized,
+    BackupError,
+    HostError,
+    HostUnreachable,
+    Locked,
+    Refused,
+)
+from orchestrator.maintenance.backups import plan as planner
+from orchestrator.maintenance.backups.offline_etcd import read_status_offline
+from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.maintenance.backups.steps import STAGING, StoreParams, staged_files
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams, recorded_hosts
+from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
+from orchestrator.maintenance.etcd.members import CORRUPT, keys_differ, serves
+from orchestrator.maintenance.storage import catalogue, keys, retention
+from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.storage.destinations.url import (
+    match_node_path,
+    missing_directory,
+    open_store,
+    parse_destination,
+)
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.text import size
+
+#: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.
+_ROOM = 2.2
+#: The best compression ratio to expect, relative to the space that the database uses.
+_COMPRESSED = 10
+#: Partial files older than this were left by killed runs.
+_LEFTOVER_S = 86400.0
+
+
+# ---- take a snapshot --------------------------------------------------------------------------------------------
+
+
+def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) -> Plan:
+    """Plan a backup, after checking everything that could make it fail."""
+    recipients, urls = keys.check_recipients(wanted.recipients), destinations(wanted.destinations)
+    wanted = replace(wanted, recipients=recipients, destinations=urls)
+    if wanted.keep:
+        retention.parse(wanted.keep)
+    for url in urls:  # checks the URLs only; no host is used
+        open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
+    etcd, api_answers = _read_etcd(app, wanted, log)
+    for name, why in etcd.unreached.items():
+        log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
+    if wanted.node in etcd.unreached:
+        raise HostUnreachable(etcd.unreached[wanted.node], remedy=suggest.orchestrator("hosts check", wanted.node))
+    corrupt = _corrupt_nodes(etcd)
+    node = _choose_node(etcd, wanted.node, corrupt)
+    try:
+        _check_hashes(app.reader, etcd, corrupt)
+    except Refused as err:
+        if not wanted.node:
+            raise
+        log(f"{err}; using {node} because of --via")
+    superseded = _superseded_plans(app.session.server) if wanted.reason == "scheduled" else ()
+    _check_local_space(etcd, node, superseded)
+    _check_destination_space(app.reader, wanted, etcd.hosts[node], log)
+    for text in (*_warnings(etcd, node, wanted), *_restore_tool_warnings(app.reader, etcd)):
+        log(text)
+    servers = () if etcd.hosts[node].servers else tuple(name for name, host in etcd.hosts.items() if host.servers)
+    lock = ""
+    if etcd.facts.alarms or not api_answers:
+        lock = min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
+        _check_no_other_run(app, api_answers=api_answers)
+    request = replace(
+        wanted,
+        name=runs.plan_name(planner.KIND, app.clock.wall()),
+        node=node,
+        recovery=wanted.recovery and bool(recipients) and not _from_scratch(etcd),
+        recovery_node=next(iter(servers), ""),
+        hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
+        servers=servers,
+        unfinished=unfinished_runs(),
+        superseded=superseded,
+        used=_gone(urls),
+        lock=lock,
+    )
+    return planner.backup(request)
+
+
+def destinations(urls: Sequence[str]) -> tuple[str, ...]:
+    """Return the URLs without duplicates; this user's directory if there are none."""
+    return tuple(dict.fromkeys(urls)) or (str(default_directory()),)
+
+
+def unfinished_runs() -> tuple[str, ...]:
+    return tuple(run.id for run in runs.listing() if not run.over)
+
+
+def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) -> tuple[Etcd, bool]:
+    """Read the etcd members, and return whether the API server responded. A backup also works without the API."""
+    try:
+        return etcds.survey(app), True
+    except ApiForbidden:
+        raise  # the API is up
+    except ApiError as err:
+        if isinstance(err, ApiUnauthorized) and wanted.reason == "scheduled":
+            raise  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
+        if not identifies_cluster(app, err):
+            raise
+        named = (wanted.node,) if wanted.node else ()
+        urls = [u for u in wanted.destinations if not parse_destination(u).file and not match_node_path(u)]
+        repository = Repository(app, [*urls, str(default_directory())])
+        etcd = read_status_offline(app, repository, log, err, "backup", named)
+    if not etcd.hosts:
+        raise HostUnreachable(
+            f"cannot reach any control plane node: {'; '.join(etcd.unreached.values())}",
+            remedy=f"try another host with --via HOST, or check the connection: {suggest.orchestrator('hosts check')}",
+        )
+    return etcd, False
+
+
+def _check_no_other_run(app: Connection, *, api_answers: bool) -> None:
+    """Refuse if a run on this machine is active (it may have stopped the API servers), or if one holds the Lease."""
+    if busy := runs.active_run(app.session.server):
+        raise Locked(
+            f"{busy} is active on this cluster", remedy=f"wait for it to finish: {suggest.orchestrator('runs')}"
+        )
+    if api_answers:
+        with contextlib.suppress(ApiError):  # an API that rejects writes also stops other runs
+            app.check_not_locked()
+
+
+def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
+    for alarm in etcd.facts.alarms:
+        yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
+    if troubles := [trouble for trouble in etcd.troubles if not serves(trouble)]:  # the others repeat an alarm
+        status = suggest.orchestrator("etcd status")
+        yield f"warning: etcd is not healthy: {'; '.join(troubles)}; taking the snapshot from {node}; see `{status}`"
+    for url in (u for u in wanted.destinations if wanted.recipients and parse_destination(u).file):
+        yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
+    if wanted.recovery and _from_scratch(etcd):
+        yield "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
+    elif wanted.recovery and wanted.destinations and all(parse_destination(url).file for url in wanted.destinations):
+        yield "note: a FILE.db does not contain the cluster's keys and certificates"
+    elif wanted.recovery and not wanted.recipients:
+        yield "note: without --recipient, the cluster's keys and certificates are not backed up"
+
+
+def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
+    """Warn about members that could not restore this snapshot, while there is still time to install the tool."""
+    members = [host for _, host in etcd.running if host.managed]
+    for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(reader, host)):
+        if isinstance(outcome.error, Refused):
+            yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
+
+
+def _from_scratch(etcd: Etcd) -> bool:
+    """Whether the API servers are services. A recovery set only covers kubeadm's files."""
+    return any("kube-apiserver" in (*host.units, *host.loose) for host in etcd.hosts.values())
+
+
+def _corrupt_nodes(etcd: Etcd) -> tuple[str, ...]:
+    """Return the nodes of members with a CORRUPT alarm; "" for a member on an unknown node."""
+    ids = {alarm.rpartition(" ")[2] for alarm in etcd.facts.alarms if alarm.startswith(CORRUPT)}
+    return tuple(etcd.node_of(member) for member in etcd.facts.members if f"{member.id:x}" in ids)
+
+
+def _alarm_advice(etcd: Etcd, alarm: str) -> str:
+    """Return what an alarm means for a backup, and how to fix it."""
+    if not alarm.startswith(CORRUPT):
+        return f"; the snapshot will contain it too\nto clear it: {suggest.orchestrator('etcd disarm')}"
+    member = next((m for m in etcd.facts.members if f"{m.id:x}" == alarm.rpartition(" ")[2]), None)
+    if member is None:  # Source: etcd, `corrupt.go`: if no majority has the same hash, the alarm is for member 0
+        return (
+            ": the members' data differs, and none is known to be right; replace the wrong ones or restore a snapshot"
+        )
+    node = etcd.node_of(member)
+    replace_member = suggest.orchestrator("etcd replace-member", node or "NODE")
+    return f", whose data differs, so the snapshot will not come from {node}\nto replace it: {replace_member}"
+
+
+def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, ...]:
+    """List the nodes of healthy members, followers before the leader. Learners cannot be read."""
+    nodes = []
+    for member in etcd.facts.members:
+        status, node = etcd.facts.answered.get(member.id), etcd.node_of(member)
+        asked = node and (not etcd.hosts[node].service or "etcdctl" in etcd.hosts[node].tools)
+        if status and asked and not member.learner and is_healthy(etcd.facts.health_of(member)):
+            nodes.append((status.leader == status.id, node))
+    return tuple(node for _, node in sorted(nodes))
+
+
+def _choose_node(etcd: Etcd, wanted: str, corrupt: Sequence[str]) -> str:
+    """Return the node to take the snapshot from: `wanted`, or preferably a follower. Refuse an unhealthy member."""
+    if etcd.through or (etcd.external and not any(host.how for host in etcd.hosts.values())):
+        voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.answered.get(m.id)]
+        # etcdctl chooses the member, so none of them may be corrupt.
+        if not corrupt and wanted in ("", etcd.through) and any(serves(etcd.facts.health_of(m)) for m in voters):
+            return etcd.through
+        raise Refused(
+            f"no healthy member of the external etcd ({etcd.external}) "
+            f"can be reached from {wanted or 'a control plane node'}",
+            remedy="install etcdctl on a control plane node, or run `etcdctl snapshot save` on an etcd host\n"
+            f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
+        )
+    # A member with a NOSPACE alarm counts as healthy: that is when a snapshot is needed most.
+    nodes = [node for node in readable_nodes(etcd, serves) if node not in corrupt]
+    if wanted and wanted not in nodes:
+        known = ", ".join(sorted(nodes)) or "none"
+        raise Refused(f"{wanted} has no healthy etcd member", remedy=f"nodes with a healthy member: {known}")
+    if not nodes:
+        raise Refused(
+            "no etcd member is healthy: " + ("; ".join(etcd.troubles) or "none responds"),
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+            "as a last resort, copy member/snap/db, and read it with --skip-hash-check",
+        )
+    return wanted or nodes[0]
+
+
+def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
+    """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
+    revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
+    running = [name for name, host in etcd.hosts.items() if host.runs and name not in corrupt]
+    if len(running) < 2 or not revisions:
+        return
+    revision = min(revisions)
+    hashes = {name: known for name, known in etcds.hashes(reader, running, revision).items() if known}
+    if keys_differ(hashes.values()):
+        listed = ", ".join(f"{name} {known.hash:x}" for name, known in sorted(hashes.items()))
+        raise Refused(
+            f"the etcd members have different data at revision {revision}: {listed}",
+            remedy="one of them is corrupt: compare them with `etcdctl endpoint hashkv --cluster`, "
+            "then choose a good one with --via HOST",
+        )
+
+
+def _gone(urls: Sequence[str]) -> tuple[str, ...]:
+    """Return the local directories that received a snapshot in an earlier backup, but no longer exist."""
+    gone = {url for url in urls if missing_directory(url)} - {str(default_directory())}
+    stored: set[str] = set()
+    for run in runs.journals() if gone else ():
+        steps = run.plan.steps_of(StoreParams) if run.plan.kind == planner.KIND else ()
+        stored |= {url for step in steps if step.id in run.done for url in step.params.destinations}
+    return tuple(sorted(gone & stored))
+
+
+def _superseded_plans(server: str) -> tuple[str, ...]:
+    """List the plans of this cluster's scheduled backups that are no longer running and left files here."""
+    # A step of the new run deletes the files under the cluster's lock, so a resumed run cannot interfere.
+    plans: set[str] = set()
+    for run in runs.journals():
+        snapshots = run.plan.steps_of(SnapshotParams) if run.plan.kind == planner.KIND else ()
+        scheduled = {step.params.plan for step in snapshots if step.params.reason == "scheduled"}
+        if run.meta.get("server") == server and not journal.locked(runs.directory(run.run)):
+            plans |= {plan for plan in scheduled if staged_files(default_directory() / STAGING, plan)}
+    return tuple(sorted(plans))
+
+
+def _check_local_space(etcd: Etcd, node: str, superseded: Sequence[str]) -> None:
+    """Refuse if this machine has too little space. The files of superseded plans count as free."""
+    own = etcd.hosts[node].status  # another member may never have been defragmented, and be many times as large
+    size_bytes = own.db_size_bytes if own else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
+    directory = default_directory()
+    while not directory.exists():  # a dry run creates nothing
+        directory = directory.parent
+    old = (path for plan in superseded for path in staged_files(default_directory() / STAGING, plan))
+    free = shutil.disk_usage(directory).free + sum(path.stat().st_size for path in old)
+    if free < _ROOM * size_bytes:
+        raise Refused(
+            f"{directory} has {size(free)} free, but the backup needs {size(_ROOM * size_bytes)} for temporary files",
+            remedy="free up space there, or point XDG_STATE_HOME to another disk",
+        )
+
+
+def _check_destination_space(
+    reader: ClusterReader, wanted: BackupRequest, host: EtcdHost, log: Callable[[str], None]
+) -> None:
+    """Refuse if no destination has enough space. Log the full ones; the run reports unreachable ones."""
+    short = []
+    for url in wanted.destinations:
+        destination = parse_destination(url)
+        plain = destination.file or wanted.level is None
+        needed = 0
+        if host.status:
+            needed = host.status.db_size_bytes if plain else host.status.in_use_bytes // _COMPRESSED
+        try:
+            free = reader.read_store(destination.url, host.node, open_store).free_bytes()
+        except (BackupError, HostError, ApiError):
+            continue
+        if free is not None and free < needed:
+            short.append(
+                f"{url} has {size(free)} free, but the snapshot needs {'' if plain else 'at least '}{size(needed)}"
+            )
+    if len(short) == len(wanted.destinations):
+        raise Refused(
+            "; ".join(short),
+            remedy="choose another destination with --to, or free up space\n"
+            f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
+        )
+    for line in short:
+        log(line)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupResult:
+    record: Record
+    catalogues: tuple[Catalogue, ...]  # the destinations that have it, listing only this snapshot
+    copies: tuple[StoredSnapshot, ...]  # its complete copies
+
+
+def result_of_run(app: Connection, urls: Sequence[str], run: str, node: str = "") -> BackupResult:
+    """Find the snapshot of a run at its destinations. `node:` in a URL means `node`."""
+    repository = Repository(app, urls, node)
+    contents, _ = repository.catalogues()
+    own = [Catalogue(c.url, tuple(s for s in c.snapshots if s.record.run == run)) for c in contents]
+    whole = [s for c in own for s in c.snapshots if not s.wrong]
+    if not whole:
+        text = f"the snapshot from run {run} was not found in {', '.join(repository.urls)}"
+        raise BackupError(text, remedy="find out what deleted it, then run the backup again")
+    return BackupResult(whole[0].record, tuple(c for c in own if c.snapshots), tuple(whole))
+
+
+# ---- prune and pin ----------------------------------------------------------------------------------------------
+
+
+def prune(
+    repository: Repository, policy: retention.RetentionPolicy, now: float, *, dry_run: bool
+) -> tuple[tuple[str, tuple[retention.RetentionResult, ...]], ...]:
+    """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
+
+    Return what is kept and deleted at each destination.
+    """
+    results = []
+    for url in repository.urls:
+        store = repository.store(url)
+        stored = catalogue.read(store).snapshots
+        whole = {s.record.name for s in stored if not s.wrong}
+        decisions = retention.evaluate(
+            [s.record for s in stored], policy, now, unfinished=unfinished_runs(), good=whole
+        )
+        if not dry_run:
+            store.tidy(_LEFTOVER_S, now)
+            expired = {result.record.name for result in decisions if not result.keep}
+            for file in (file for s in stored if s.record.name in expired for file in s.files):
+                store.remove(file)
+        results.append((store.url, decisions))
+    return tuple(results)
+
+
+def pin(repository: Repository, name: str, why: str) -> tuple[str, tuple[str, ...]]:
+    """Pin a snapshot at every destination that has it, or unpin it if `why` is "". Return its name and destinations.
+
+    If a destination cannot be read or written, a later prune may delete the snapshot there. Notes on the error list
+    those destinations, and the ones that were updated.
+    """
+    record = repository.find(name).record
+    done, failed = repository.rewrite(record, pin=why)
+    if failed:
+        first = failed[0][1]
+        for url, err in failed:
+            first.add_note(f"nothing was changed at {url}" + ("" if err is first else f": {err}"))
+        if done:
+            first.add_note(f"{'pinned' if why else 'no longer pinned'} at {', '.join(done)}")
+        sources = [word for url, _ in failed for word in ("--from", url)]
+        again = suggest.orchestrator("etcd pin", record.name, "--reason", why, *sources)
+        first.remedy = f"{first.remedy}\nonce they are available, run: {again}"
+        raise first
+    return record.name, done

@@ -1,0 +1,113 @@
+"""Read how data is encrypted and which keys API servers have, and refuse if a key is missing. No secret is read."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.maintenance.backups.decryption import facts
+from orchestrator.maintenance.backups.decryption.facts import (
+    DEFAULT_PREFIX,
+    DecryptionProblem,
+    EncryptionConfiguration,
+    StoredObjects,
+)
+from orchestrator.maintenance.backups.recovery_set import encryption_config_path
+from orchestrator.maintenance.snapshots.snapshot import entries
+
+#: The value of --accept that skips the check.
+ACCEPT = "undecryptable-data"
+
+
+@dataclass(frozen=True, slots=True)
+class ServerKeys:
+    """What an API server will be able to decrypt at its next start."""
+
+    path: str  # the EncryptionConfiguration on the host; "" if there is none
+    digest: str  # equal for equal files, within one call of `read_server_keys`
+    problems: tuple[DecryptionProblem, ...]
+
+
+def stored_in_snapshot(path: Path, *, trailer: bool = True, prefix: str = "") -> tuple[StoredObjects, ...]:
+    """Read how the objects of a snapshot are encrypted. `prefix` is the API server's `--etcd-prefix`, if it has one."""
+    prefix = _normalize(prefix)
+    live = entries(path, trailer=trailer, prefix=f"{prefix}/".encode())
+    return facts.group_stored(((entry.key, entry.value) for entry in live), prefix)
+
+
+def stored_in_etcd(reader: ClusterReader, node: str, *, prefix: str = "") -> tuple[StoredObjects, ...]:
+    """Read how the objects in a node's running etcd are encrypted. Raise FactUnreadable if etcd does not respond."""
+    prefix = _normalize(prefix)
+    parts = sections(reader.ask(node, facts.LIST_STORED, prefix))
+    if "end" not in parts:
+        raise FactUnreadable(f"{node}: etcd did not list its keys", remedy=suggest.orchestrator("etcd status"))
+    lines = (line.partition(" ") for line in parts.text("keys").splitlines())
+    starts = {key.encode(): start.encode() for start, _, key in lines}  # a page repeats the last key of the one before
+    return facts.group_stored(starts.items(), prefix)
+
+
+def _normalize(prefix: str) -> str:
+    # Source: k8s.io/apiserver, `storage/etcd3/store.go`: the prefix is joined to `/`.
+    return f"/{prefix.strip('/')}".rstrip("/") if prefix else DEFAULT_PREFIX
+
+
+def read_server_keys(
+    reader: ClusterReader, stored: Sequence[StoredObjects], nodes: Sequence[str], manifests: Mapping[str, str] = {}
+) -> dict[str, ServerKeys]:
+    """Compare the data with the keys of these nodes' API servers. This needs neither the API nor a running server.
+
+    `manifests` contains, by node, the manifest that the server will start with instead of its current one.
+    A host is left out if it has no API server, or if a script starts it and it is not running.
+    """
+    salt, words = secrets.token_hex(16), facts.visible_words(stored)
+
+    def read(node: str) -> ServerKeys | None:
+        path = encryption_config_path(manifests[node]) if node in manifests else _configuration_path(reader, node)
+        if path is None:
+            return None
+        if not path:
+            return ServerKeys("", "", tuple(facts.find_problems(EncryptionConfiguration(), "", stored)))
+        parts = sections(reader.ask(node, facts.READ_CONFIGURATION, path, salt, *words))
+        configuration = facts.parse_configuration(parts["configuration"][0].text) if "configuration" in parts else None
+        return ServerKeys(path, parts.text("digest"), tuple(facts.find_problems(configuration, path, stored)))
+
+    return {node: keys for node, keys in run_all(list(nodes), read).items() if keys}
+
+
+def _configuration_path(reader: ClusterReader, node: str) -> str | None:
+    parts = sections(reader.ask(node, facts.FIND_CONFIGURATION))
+    if "manifest" in parts:
+        return encryption_config_path(parts["manifest"][0].text)
+    return parts.text("service") if "service" in parts else None
+
+
+def require_keys(
+    reader: ClusterReader,
+    stored: Sequence[StoredObjects],
+    nodes: Sequence[str],
+    *,
+    what: str,
+    manifests: Mapping[str, str] = {},
+    more_remedies: Sequence[str] = (),
+) -> dict[str, ServerKeys]:
+    """Raise Refused unless each API server has a key with the right name for all objects. `what` describes the data."""
+    servers = read_server_keys(reader, stored, nodes, manifests)
+    refuse_problems({node: keys.problems for node, keys in servers.items()}, what, more_remedies)
+    return servers
+
+
+def refuse_problems(
+    problems: Mapping[str, Sequence[DecryptionProblem]], what: str, more_remedies: Sequence[str] = ()
+) -> None:
+    """Raise Refused if any node has a problem."""
+    texts, remedies = facts.summarize(problems)
+    if texts:
+        message = "\n".join((f"the API server would not be able to read {what}", *(f"  {text}" for text in texts)))
+        raise Refused(message, remedy="\n".join((*remedies, *more_remedies)))

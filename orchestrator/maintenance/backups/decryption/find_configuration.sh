@@ -1,0 +1,21 @@
+# Report how this host's API server starts next: the manifest of a static pod, even if it was moved away, or the
+# EncryptionConfiguration of a service.
+# Source: systemd.exec(5): a relative path is relative to WorkingDirectory, which is / by default.
+. ./cluster/facts/frame.sh; . ./maintenance/etcd/units.sh; . ./maintenance/etcd/manifests.sh
+manifest=$(manifest_of kube-apiserver)
+if [ -n "$manifest" ]; then
+  ask manifest cat "$manifest"
+  exit 0
+fi
+unit=$(server_unit kube-apiserver)
+[ -n "$unit" ] || exit 0
+configuration_flag() { flags_of kube-apiserver | sed -n 's/^encryption-provider-config=//p' | tail -n 1; }
+path=$(unit_words "$unit" | configuration_flag)
+# If a script starts the server, only the process shows the flags.
+if [ -z "$path" ] && [ "$(basename -- "$(program_of "$unit")")" != kube-apiserver ]; then
+  process=$(services kube-apiserver | sed 1q)
+  [ -n "$process" ] || { head unknown; exit 0; }
+  path=$(process_words "$process" | configuration_flag)
+fi
+case $path in "" | /*) ;; *) path=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//')/$path ;; esac
+ask service echo "$path"

@@ -1,0 +1,25 @@
+# Let a temporary API server read some objects. $1 the path of the EncryptionConfiguration on this host.
+# Standard input has a line `RESOURCE NAME [NAMESPACE]` for each object. Only errors are printed, and the first object
+# that cannot be read stops the script. The server need not become ready: it does not if Secrets are unreadable.
+# The file on disk counts, not the one that the running server loaded, because the next server reads it.
+. ./maintenance/backups/drill/serve_etcd.sh
+cp -- "$1" encryption.yaml || exit 0
+. ./maintenance/backups/drill/api_server.sh
+cat > input
+etcd_prefix=$(setting etcd-prefix)
+start_server ${etcd_prefix:+"--etcd-prefix=$etcd_prefix"}
+deadline=$(($(date +%s) + 120))
+while read -r resource object namespace; do
+  failures=0
+  until k --request-timeout=20s get ${namespace:+"--namespace=$namespace"} -o name -- "$resource" "$object" \
+    > /dev/null 2> said < /dev/null; do
+    # The object was decrypted before it had to be converted, and one that expired has no value.
+    ! grep -q -e 'conversion webhook' -e "(NotFound): .*\"$object\" not found" said || break
+    # A KMS plugin may need a moment after the server's start.
+    ! grep -q '^Error from server (InternalError)' said || failures=$((failures + 1))
+    if [ "$failures" -ge 8 ]; then head unreadable "$resource" "$object"; tail -n 1 said | body; exit 0; fi
+    if [ "$(date +%s)" -ge "$deadline" ] || ! kill -0 "$server" 2> /dev/null; then head failed server; exit 0; fi
+    sleep 0.5
+  done
+done < input
+head end

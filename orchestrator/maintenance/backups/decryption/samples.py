@@ -1,0 +1,52 @@
+"""Decrypt objects in this process, with the EncryptionConfiguration from a recovery set."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable
+
+from orchestrator.maintenance.backups.decryption.facts import (
+    DecryptionProblem,
+    EncryptionConfiguration,
+    StoredObjects,
+    wrong_secret,
+)
+
+_IV_BYTES, _GCM_NONCE_BYTES = 16, 12
+
+
+def find_wrong_secrets(
+    configuration: EncryptionConfiguration, path: str, stored: Iterable[StoredObjects]
+) -> list[DecryptionProblem]:
+    """Return a problem for each key that has the right name and does not decrypt. KMS plugins are not asked."""
+    problems = {}
+    for objects in stored:
+        cipher = objects.cipher
+        if cipher is None or cipher.provider == "kms" or cipher in problems:
+            continue
+        keys = [key for known, key in configuration.ciphers_for(objects.sample) if known == cipher and key]
+        if keys and not any(_decrypts(cipher.provider, key.name, key.secret, objects) for key in keys):
+            problems[cipher] = wrong_secret(objects, path)
+    return list(problems.values())
+
+
+def _decrypts(provider: str, name: str, secret: str, objects: StoredObjects) -> bool:
+    # Source: k8s.io/apiserver, `storage/value/encrypt`: the IV or nonce comes first, and GCM authenticates etcd's key.
+    from cryptography.exceptions import InvalidTag  # noqa: PLC0415  slow to import
+    from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, modes  # noqa: PLC0415
+    from nacl.exceptions import CryptoError  # noqa: PLC0415
+    from nacl.secret import SecretBox  # noqa: PLC0415
+
+    data = objects.value.removeprefix(f"k8s:enc:{provider}:v1:{name}:".encode())
+    try:
+        key = base64.b64decode(secret)
+        if provider == "secretbox":
+            SecretBox(key).decrypt(data)
+        elif provider == "aesgcm":
+            aead.AESGCM(key).decrypt(data[:_GCM_NONCE_BYTES], data[_GCM_NONCE_BYTES:], objects.etcd_key)
+        else:  # CBC has no authentication, so the result has to look like an object
+            plain = Cipher(algorithms.AES(key), modes.CBC(data[:_IV_BYTES])).decryptor().update(data[_IV_BYTES:])
+            return plain.startswith((b"k8s\x00", b'{"', b"\xd9\xd9\xf7"))  # protobuf, JSON, CBOR
+    except (InvalidTag, CryptoError, ValueError):
+        return False
+    return True

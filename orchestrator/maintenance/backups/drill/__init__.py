@@ -1,0 +1,1 @@
+"""Test a snapshot in a temporary etcd and API server."""

@@ -1,0 +1,3 @@
+. ./maintenance/etcd/manifests.sh
+manifest=$(manifest_of kube-apiserver)
+[ ! -r "$manifest" ] || cat "$manifest"

@@ -1,0 +1,27 @@
+"""Restore a snapshot into a temporary etcd, and compare its keys with the file's."""
+
+from __future__ import annotations
+
+from orchestrator.engine.host import Host
+from orchestrator.maintenance.backups.drill import results
+from orchestrator.maintenance.backups.drill import temporary_server as server
+from orchestrator.maintenance.backups.drill.schema import DrillResult
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.shell import script
+
+_COUNT_KEYS = script(__file__, "count_keys.sh")
+#: The temporary etcd counts the keys below the largest prefixes.
+_PREFIXES = 5
+
+
+def compare_keys(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
+    """Restore a snapshot into a temporary etcd on a host, and compare the keys."""
+    answer = server.run_on_temporary_server(host, copy, location, _COUNT_KEYS, expected_keys(copy.snapshot))
+    return results.compare(copy.path.name, location.node, answer, copy.snapshot, copy.record)
+
+
+def expected_keys(expected: Snapshot) -> list[str]:
+    """Return the arguments of `_COUNT_KEYS`. Only prefixes with a slash count, because leases may expire."""
+    largest = sorted(expected.prefixes, key=lambda prefix: -expected.prefixes[prefix])
+    return [str(expected.revision), *[f"{name}/" for name in largest if name.startswith("/")][:_PREFIXES]]

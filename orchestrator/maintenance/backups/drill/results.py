@@ -1,0 +1,211 @@
+"""Compare a temporary etcd, and an API server on it, with the snapshot from which they started. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import Section, sections
+from orchestrator.errors import BackupError, BadUsage
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
+from orchestrator.maintenance.etcd import members as etcd
+from orchestrator.maintenance.snapshots.contents import OTHER, Kind
+from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.maintenance.storage.records import Record
+from orchestrator.output.bodies import build
+
+#: Kinds of which an API server deletes some objects when it starts: expired ones, and its own.
+#: Source: Kubernetes 1.37: its leases and APIServices, the defaults of priority and fairness, addresses of Services.
+_OWN = frozenset({"APIService", "Event", "FlowSchema", "IPAddress", "Lease", "PriorityLevelConfiguration"})
+#: Kinds that an API server does not serve.
+_HIDDEN = frozenset({OTHER, "MasterLease", "PeerServerLease", "RangeAllocation"})
+#: The hint for objects that are encrypted at rest.
+KEYS = "pass the keys with --encryption-config FILE; a KMS plugin must be running on that host"
+_UNKNOWN = "the member's hash is unknown"
+_WEBHOOK = "conversion webhook"
+#: Source: k8s.io/apiserver 1.36, `storage/etcd3/store.go`: the error if a value cannot be decrypted.
+_CANNOT_DECRYPT = "unable to transform key"
+_RELEASE = re.compile(r'"gitVersion": *"([^"]+)"')
+_LOCKED = "keys"
+#: The first word of a section `failed` -> the stage.
+_STAGES = {
+    "restore": "restore",
+    "start": "start",
+    _LOCKED: "reading the encryption keys",
+    "server": "kube-apiserver",
+}
+
+
+def compare(name: str, node: str, answer: str, expected: Snapshot, record: Record | None) -> DrillResult:
+    """Compare the keys of the temporary etcd with those of the snapshot.
+
+    Encryption keys that an API server could not read are not an error of the snapshot: see `check_decryption`.
+    """
+    parts = sections(answer)
+    where = node or "this machine"
+    check_programs(parts, where)
+    version = (re.search(r"etcd Version: (\S+)", parts.text("version")) or ["", ""])[1]
+    status, hashes = parts.text("status"), parts.text("hash")
+    hashed = etcd.parse_hashes(hashes)[0] if hashes else None
+    incomparable = _why_incomparable(hashed, expected.revision, version, record)
+    revision = etcd.parse_status(status)[0].revision if status else 0
+    counts = {s.words[0]: int(s.text) for s in parts.get("count", ()) if s.text.strip().isdigit()}
+    if failed := [s for s in parts.get("failed", ()) if s.words[0] != _LOCKED]:
+        wrong = [describe_failure(failed[0])]
+    elif "ended" not in parts:
+        wrong = ["the script did not finish"]
+    else:
+        wrong = _differences(revision, counts, expected, version)
+        if record and record.hashed and not incomparable and hashed and hashed.hash != record.hashed.value:
+            wrong.append(
+                f"at revision {expected.revision} the keys have the hash {hashed.hash:x}, "
+                f"but {record.hashed.value:x} on the member on {record.node}"
+            )
+    times = {name: float(parts.text(name) or 0.0) for name in ("began", "restored", "started")}
+    return build(
+        DrillResult,
+        snapshot=name,
+        where=where,
+        etcd_version=version,
+        ok=not wrong,
+        wrong=wrong,
+        restore_s=max(0.0, times["restored"] - times["began"]),
+        start_s=max(0.0, times["started"] - times["restored"]),
+        revision=revision,
+        hash=hashed.hash if hashed else 0,
+        counts=counts,
+        member_hash=record.hashed.value if record and record.hashed else None,
+        incomparable=incomparable,
+        api_server=None,
+    )
+
+
+def _why_incomparable(hashed: etcd.MemberHash | None, revision: int, version: str, record: Record | None) -> str:
+    """Say why the hash of the keys cannot be compared with the hash in the member. Return "" if it can."""
+    # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
+    # compacted. So both must have the same compact revision. Patch releases keep different tombstones (etcd #18274). A
+    # restore changes the hash only if it raises the revision; the restore of a drill does not.
+    if record is None or record.hashed is None:
+        return _UNKNOWN
+    if hashed is None or hashed.revision != revision:
+        return "etcd did not report a hash"
+    if hashed.compact_revision != record.hashed.compact_revision:
+        return f"the member had compacted up to {record.hashed.compact_revision} when its hash was read"
+    if version != record.etcd:
+        return f"the member's hash comes from etcd {record.etcd}"
+    return ""
+
+
+def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, version: str) -> list[str]:
+    wrong = []
+    if revision < expected.revision:
+        wrong.append(f"etcd has revision {revision}, but the snapshot has {expected.revision}")
+    wanted = {"all": expected.keys, **{f"{name}/": count for name, count in expected.prefixes.items()}}
+    wrong += [
+        f"{n}: {count} keys, but {wanted[n]} in the snapshot" for n, count in counts.items() if count != wanted[n]
+    ]
+    storage, program = parse(expected.storage or "3.5.0"), parse(version)
+    if storage and program and program.line < storage.line:
+        wrong.append(f"etcd {version} is older than the data format, {expected.storage}")
+    if "all" not in counts:
+        wrong.append("the keys could not be counted")
+    return wrong
+
+
+def check_programs(parts: Mapping[str, list[Section]], where: str) -> None:
+    if "missing" not in parts:
+        return
+    binary = parts["missing"][0].words[0]
+    remedy = "use a control plane node with --via HOST, or pass --here --binaries DIR"
+    if binary == "kubectl":
+        remedy = f"install kubectl on {where}, or choose another node with --via HOST"
+    if binary == "etcdutl":
+        remedy += f"\nto install the restore tool, see: {suggest.orchestrator('help disaster-recovery')}"
+    raise BadUsage(f"{binary} not found on {where}", remedy=remedy)
+
+
+def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
+    """Raise BackupError if the encryption keys could not be read. This is not an error of the snapshot."""
+    if "failed" in parts and parts["failed"][0].words[0] == _LOCKED:
+        raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=KEYS)
+
+
+def describe_failure(section: Section) -> str:
+    """Return the stage that failed, and the end of its output."""
+    return f"{_STAGES[section.words[0]]} failed: {' '.join(section.text.split())[-300:]}"
+
+
+# ---- the API server --------------------------------------------------------------------------------------------------
+
+
+def objects_by_resource(kinds: Sequence[Kind]) -> dict[str, int]:
+    """Return the number of objects of each resource that an API server serves."""
+    return {_resource(kind): kind.objects for kind in kinds if kind.kind not in _HIDDEN}
+
+
+def _resource(kind: Kind) -> str:
+    return f"{kind.resource}.{kind.group}" if kind.group else kind.resource
+
+
+def add_api_server(result: DrillResult, answer: str, kinds: Sequence[Kind]) -> DrillResult:
+    """Compare the objects that the API server read with the kinds in the snapshot, and add them to the result."""
+    # The API server may have more objects than the snapshot, because it creates those that it needs.
+    if result.wrong:
+        return result
+    parts = sections(answer)
+    if "listed" not in parts:
+        return replace(result, wrong=["the API server did not finish"], ok=False)
+    expected, own = objects_by_resource(kinds), {_resource(kind) for kind in kinds if kind.kind in _OWN}
+    counts = {s.words[0]: int(s.words[1]) for s in parts.get("read", ())}
+    served = {_served_resource(line) for line in parts.text("served").splitlines()}
+    failed = {s.words[0]: " ".join(s.text.split())[-300:] for s in parts.get("unread", ())}
+    unread = {name: "their API is not served" for name in expected if name not in served}
+    unread |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}
+    lost = {name: error for name, error in failed.items() if name not in unread}
+    missing = [
+        f"{name}: {counts[name]} objects, but {number} in the snapshot"
+        for name, number in expected.items()
+        if name in counts and name not in own and counts[name] < number
+    ]
+    missing += [f"{name}: not read" for name in expected if name not in {*counts, *unread, *failed}]
+    times = {name: float(parts.text(name) or 0.0) for name in ("server-began", "ready", "listed")}
+    server = ApiServerShape(
+        version=(_RELEASE.search(parts.text("kubernetes")) or ["", ""])[1],
+        start_s=max(0.0, times["ready"] - times["server-began"]),
+        read_s=max(0.0, times["listed"] - times["ready"]),
+        objects=sum(counts.values()),
+        counts=counts,
+        unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in unread.items()},
+    )
+    wrong = [*(f"{name} could not be read: {error}" for name, error in lost.items()), *missing]
+    return replace(result, wrong=wrong, ok=not wrong, api_server=server)
+
+
+def only_encrypted(result: DrillResult) -> bool:
+    """Whether the only problem is that the API server could not decrypt objects."""
+    return bool(result.wrong) and all(_CANNOT_DECRYPT in text for text in result.wrong)
+
+
+def _served_resource(line: str) -> str:
+    """Parse a line of `kubectl api-resources`: name, short names if any, version, namespaced, kind."""
+    name, *rest = line.split()
+    group, slash, _ = rest[-3].partition("/")
+    return f"{name}.{group}" if slash else name
+
+
+def summary(result: DrillResult) -> str:
+    """Return the result in one line."""
+    if result.wrong:
+        return "; ".join(result.wrong)
+    keys, took_s = result.counts.get("all", 0), result.restore_s + result.start_s
+    text = f"etcd {result.etcd_version} started in {took_s:.1f}s with revision {result.revision} and {keys} keys"
+    if not result.incomparable:
+        text += "; the hash matches the member's"
+    if server := result.api_server:
+        objects, took_s = f"{server.objects} objects of {len(server.counts)} kinds", server.start_s + server.read_s
+        text += f"; kube-apiserver {server.version} read {objects} in another {took_s:.1f}s"
+    return text

@@ -1,0 +1,132 @@
+"""Start a temporary etcd (and API server) from a snapshot, run a script against them, and remove both afterwards."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.engine.host import STATE, Host, check_result
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.backups import recovery_set
+from orchestrator.maintenance.backups.offline_etcd import ensure_address_known
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot, default_directory
+from orchestrator.maintenance.backups.steps import STAGING
+from orchestrator.maintenance.snapshots.contents import ROOT, parse_key
+from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.shell import script
+
+#: For the upload of a large snapshot, and for the whole script.
+SEND_S = SERVE_S = 1800.0
+
+#: Prints the manifest of the host's API server, even if a run has moved the manifest away.
+MANIFEST = script(__file__, "api_server_manifest.sh")
+#: Tries three times: the cleanup of another plan may remove the empty parent in between.
+_MAKE_DIRECTORY = script(__file__, "make_directory.sh")
+
+
+@dataclass(frozen=True, slots=True)
+class ServerLocation:
+    """The machine and the binaries of a temporary server."""
+
+    node: str = ""  # the node whose host and binaries are used. "" is the node where the snapshot was taken
+    here: bool = False
+    #: Directories on this machine with etcd, etcdctl and etcdutl, and for an API server kube-apiserver and kubectl.
+    #: Other binaries come from PATH.
+    programs: tuple[Path, ...] = ()
+    #: The EncryptionConfiguration of the snapshot's objects. None means that of the host's API server, even a
+    #: stopped one.
+    encryption: Path | None = None
+
+    @property
+    def where(self) -> str:
+        return "this machine" if self.here else self.node
+
+    def connect(self, app: Connection) -> Host:
+        return app.local_host() if self.here else app.host(self.node)
+
+
+def resolve_location(
+    app: Connection, location: ServerLocation, copy: VerifiedSnapshot, say: Callable[[str], None]
+) -> ServerLocation:
+    """Choose the node, and make sure that its address is known."""
+    if location.here:
+        return replace(location, node="")
+    node = location.node or (copy.record.node if copy.record else "")
+    if not node:
+        raise BadUsage("the snapshot has no record, so its node is unknown", remedy="pass --via HOST, or --here")
+    ensure_address_known(app, node, copy.record, say, chosen=bool(location.node))
+    return replace(location, node=node)
+
+
+def definitions(copy: VerifiedSnapshot) -> list[str]:
+    """List the CustomResourceDefinitions of a snapshot, as lines of the file `input` of `run_on_temporary_server`."""
+    prefix = f"{ROOT}apiextensions.k8s.io/customresourcedefinitions/".encode()
+    crds = entries(copy.path, trailer=copy.trailer, prefix=prefix)
+    return [f"definition {parse_key(entry.key).name}" for entry in crds]
+
+
+def run_on_temporary_server(
+    host: Host,
+    copy: VerifiedSnapshot,
+    location: ServerLocation,
+    job: str,
+    words: Sequence[str],
+    lines: Sequence[str] | None = None,
+) -> str:
+    """Run a script that needs serve_etcd.sh, and return its output: sections, the first about etcd's start.
+
+    A script that needs serve_api.sh has `lines` as the file `input`: it waits for the CustomResourceDefinitions in
+    lines that begin with `definition`. The output may then contain Secrets.
+    """
+    here, api_server = location.here, lines is not None
+    files = _api_server_files(host, location) if api_server else {}
+    parent = str(default_directory() / STAGING) if here else STATE
+    owner, directory = "" if here else "root:root", f"{parent}/served-{secrets.token_hex(6)}"
+    size = copy.snapshot.size_bytes
+    programs, trailer = ":".join(map(str, location.programs)), "yes" if copy.trailer else "no"
+    memory_limits = (str(4 * size + (512 << 20)), str(2 * size + (1 << 30)))
+    argv = ["sh", "-c", job, "sh", directory, programs, trailer, *memory_limits, *words]
+    stdin = "".join(f"{line}\n" for line in lines or ()).encode()
+    make_directory = ["sh", "-c", _MAKE_DIRECTORY, "sh", parent, directory]
+    check_result(host, host.run(make_directory, timeout_s=30.0, sudo=not here))
+    try:
+        host.send(copy.path, f"{directory}/snapshot.db", mode=0o600, owner=owner, timeout_s=SEND_S)
+        for name, content in files.items():
+            host.write(f"{directory}/{name}", content, mode=0o600, owner=owner, timeout_s=30.0)
+        done = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=not here, private=api_server)
+    finally:
+        host.run(["rm", "-rf", "--", directory], timeout_s=60.0, sudo=not here, repeatable=True)
+    return done.stdout.decode(errors="replace")
+
+
+def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
+    """Return the files for an API server: a key for tokens, encryption keys, and facts from the host's manifest."""
+    files = {"accounts.key": _new_key()}
+    if location.encryption:
+        try:
+            files["encryption.yaml"] = location.encryption.read_bytes()
+        except OSError as err:
+            raise BadUsage(
+                f"cannot read {location.encryption}: {err.strerror}",
+                remedy="pass the API server's EncryptionConfiguration; the recovery set contains it",
+            ) from err
+    if not location.programs:
+        done = host.run(["sh", "-c", MANIFEST], timeout_s=30.0, sudo=not location.here, repeatable=True)
+        text = check_result(host, done).text
+        files["manifest"] = text.encode()
+        files["keys-at"] = recovery_set.encryption_config_path(text).encode()
+        files["sockets"] = recovery_set.kms_socket_script(text).encode()
+    return files
+
+
+def _new_key() -> bytes:
+    """Generate a signing key for service account tokens."""
+    # Source: kube-apiserver 1.36 reads EC keys only in the traditional format, for flags that also take public keys.
+    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
+    from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
+
+    form = (serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
+    return ec.generate_private_key(ec.SECP256R1()).private_bytes(*form)

@@ -1,0 +1,93 @@
+"""Plan a backup of etcd: take a snapshot, collect the recovery set, store both, delete old snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.backups import steps
+from orchestrator.maintenance.backups.drill.steps import DrillParams
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.storage.records import RecordedHost
+
+KIND = "backup"
+#: Enough for a large database over a slow link.
+SNAPSHOT_S = 1800.0
+RECOVERY_S = 300.0
+DRILL_S = 3600.0
+STORE_S = 3600.0
+FILE_S = 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class BackupRequest:
+    """The options of `etcd backup`, and the facts that its plan needs: `command.prepare` fills these in."""
+
+    name: str = ""  # the name of the plan
+    node: str = ""  # where the snapshot is taken; "" for a healthy follower
+    destinations: tuple[str, ...] = ()  # none for this user's directory
+    reason: str = "manual"  # one of `etcd.backup.records.REASONS`
+    recipients: tuple[str, ...] = ()  # age public keys; none for no encryption
+    level: int | None = 3  # the compression level of zstd; None for no compression
+    recovery: bool = True  # also store a recovery set. This needs a recipient
+    keep: str = ""  # the retention policy, as `--keep` takes it; "" deletes nothing
+    pin: str = ""  # why the snapshot is pinned; "" if it is not
+    drill: bool = False  # restore the snapshot into a temporary etcd before it is stored
+
+    unfinished: tuple[str, ...] = ()  # runs that have not completed. Their snapshots are kept
+    superseded: tuple[str, ...] = ()  # plans of failed runs whose files are no longer needed
+    used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
+    #: The node whose disk holds the run's lock while the API is down or rejects writes, as during an alarm. All runs
+    #: then use the same node. "" if the lock is a Lease.
+    lock: str = ""
+    hosts: tuple[RecordedHost, ...] = ()  # for the snapshot's record
+    recovery_node: str = ""  # the control plane node that provides the recovery set; "" for `node`
+    servers: tuple[str, ...] = ()  # hosts with an API server, if `node` has none
+
+
+def backup(request: BackupRequest) -> Plan:
+    staged = f"staging/{request.name}.db"
+    recovery = f"staging/{request.name}.recovery.tar" if request.recovery else ""
+    away: dict[str, Any] = {"without_api": True, "lock": request.lock} if request.lock else {}
+    common: dict[str, Any] = {"file": staged, "destinations": request.destinations, "recovery": recovery}
+    build = PlanBuilder(plan=request.name)
+
+    def in_order() -> Iterator[Step[Any]]:
+        step = partial(build.step, request.node)
+        if request.superseded:
+            yield step(steps.SupersedeParams(plans=request.superseded), FILE_S)
+        around: dict[str, Any] = {"hosts": request.hosts, "control_planes": request.servers}
+        yield step(SnapshotParams(file=staged, reason=request.reason, **around, **away), SNAPSHOT_S)
+        if request.drill:
+            yield step(DrillParams(file=staged), DRILL_S)
+        if recovery:
+            collect = steps.RecoverySetParams(file=recovery, recipients=request.recipients, snapshot=staged, **away)
+            yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
+        store = steps.StoreParams(
+            recipients=request.recipients, level=request.level, pin=request.pin, used=request.used, **common
+        )
+        yield step(store, STORE_S)
+        if request.keep:
+            yield step(steps.RetentionParams(keep=request.keep, unfinished=request.unfinished, **common), FILE_S)
+        yield step(steps.UnstageParams(), FILE_S)
+        yield step(TidyParams(), FILE_S)
+        if recovery:
+            yield step(steps.CheckCompleteParams(file=recovery), FILE_S)
+        if request.drill:
+            yield step(steps.CheckCompleteParams(file=staged), FILE_S, mark="/drill")
+
+    build.wave(in_order())
+    return build.plan(KIND, f"back up etcd from {request.node}")
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    lock = next((s.params.lock for s in plan.steps_of(SnapshotParams)), "")
+    build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
+    leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageParams), *plan.steps_of(TidyParams)]
+    if previous and leftovers:
+        build.wave([build.step(step.node, step.params, step.timeout_s) for step in leftovers])
+    return build.plan("release", f"undo {run}")

@@ -1,0 +1,184 @@
+"""The tar archive of a recovery set. It contains the cluster's keys, so it is only opened in memory."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import tarfile
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import IO
+
+import msgspec
+
+from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
+from orchestrator.maintenance.backups import recovery_set
+from orchestrator.maintenance.backups.recovery_set import (
+    CONFIGMAPS,
+    LAYOUT,
+    MANIFESTS,
+    SIGNED,
+    TOOL,
+    NewMember,
+    RecoverySetInfo,
+)
+
+#: etcd's binaries make up most of a set.
+LIMIT_BYTES = 1 << 30
+#: In the archive for a host: the directory with the host's files, and the configuration of `kubeadm init`.
+HOST, CONFIGURATION = "host", "kubeadm.yaml"
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivedFile:
+    """A file as it was on its host. The owner is numeric, because a new machine may have different user names."""
+
+    content: bytes
+    mode: int = 0o600
+    uid: int = 0
+    gid: int = 0
+    modified_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class RecoverySet:
+    #: Absolute path on the host -> file. The others have the paths `CONFIGMAPS` and `tools/…`.
+    files: Mapping[str, ArchivedFile]
+    info: RecoverySetInfo
+
+
+def with_configuration(archive: bytes, configuration: Callable[[], str]) -> bytes:
+    """Add kubeadm's configuration to a set from a host without kubectl. It is fetched only if the set lacks it."""
+    with _open(io.BytesIO(archive), "the collected archive") as tar:
+        complete = CONFIGMAPS in map(_path, tar.getnames())
+    if complete or not (text := configuration()):
+        return archive
+    item = {
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {"name": "kubeadm-config"},
+        "data": {"ClusterConfiguration": text},
+    }
+    return _append(archive, CONFIGMAPS, json.dumps({"apiVersion": "v1", "kind": "List", "items": [item]}).encode())
+
+
+def with_layout(archive: bytes, layout: HostLayout) -> bytes:
+    """Add the host's file layout to a set."""
+    return _append(archive, LAYOUT, msgspec.json.encode(layout))
+
+
+def _append(archive: bytes, name: str, content: bytes) -> bytes:
+    file = io.BytesIO(archive)
+    with _open(file, "the collected archive", append=True) as tar:
+        _add(tar, name, ArchivedFile(content))
+    return file.getvalue()
+
+
+def read(archive: IO[bytes], where: str) -> RecoverySet:
+    files = _unpack(archive, where)
+    return RecoverySet(files, recovery_set.parse_set(_texts(files), files.keys()))
+
+
+def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
+    """Check a new set, and return warnings for the operator.
+
+    A missing file that the node should have is an error, because the operator can still provide it. A file that was
+    never on the nodes, such as the key of an external CA, is only a warning, because no backup could contain it.
+    """
+    files = _unpack(archive, f"the archive from {node}")
+    texts = _texts(files)
+    optional = recovery_set.optional_files(texts, files)
+    missing = recovery_set.missing_files(texts, files)
+    if lost := [path for path in missing if path not in optional]:
+        # Source: `collect_recovery_set.sh`.
+        remedies = [f"check that the API server responds, or install kubectl on {node}"] if CONFIGMAPS in lost else []
+        if set(lost) - {CONFIGMAPS}:
+            remedies.append(f"find out why these files are missing on {node}")
+        raise BackupError(
+            f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(lost)}",
+            remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
+        )
+    by_hand = "`etcd restore --onto` cannot use its recovery set, so you would have to rebuild manually"
+    if missing:
+        return (f"{node} has no {', '.join(missing)}: {by_hand}; back up the missing files separately",)
+    try:
+        if why := recovery_set.why_not_rebuilt(texts):
+            return (f"{node} {why}: {by_hand}",)
+        info = recovery_set.parse_set(texts, files.keys())
+    except OrchestratorError as err:
+        err.remedy = f"fix that on {node}, or skip the set with --no-recovery-set"
+        raise
+    return recovery_set.rebuild_warnings(info, texts)
+
+
+@contextlib.contextmanager
+def _open(archive: IO[bytes], where: str, *, append: bool = False) -> Iterator[tarfile.TarFile]:
+    try:
+        with tarfile.open(fileobj=archive, mode="a:" if append else "r:") as tar:
+            yield tar
+    except (tarfile.TarError, EOFError, OSError) as err:
+        raise SnapshotInvalid(
+            f"{where} is not a recovery set: {err}", remedy="use an unmodified NAME.recovery.tar.zst.age file"
+        ) from err
+
+
+def _unpack(archive: IO[bytes], where: str) -> dict[str, ArchivedFile]:
+    files: dict[str, ArchivedFile] = {}
+    with _open(archive, where) as tar:
+        for entry in tar:
+            content = tar.extractfile(entry) if entry.isfile() else None
+            if content is not None:
+                files[_path(entry.name)] = ArchivedFile(
+                    content.read(), entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime
+                )
+    if strange := [name for name in files if ".." in name.split("/")]:
+        raise SnapshotInvalid(f"{where} contains the invalid path {strange[0]}", remedy="find out what wrote that file")
+    return files
+
+
+def _texts(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
+    def decode(paths: Iterable[str]) -> dict[str, str]:
+        return {path: files[path].content.decode(errors="replace") for path in paths if path in files}
+
+    texts = decode([LAYOUT, CONFIGMAPS, *(path for path in files if path.startswith(MANIFESTS))])
+    return texts | decode(recovery_set.kubelet_files(recovery_set.layout_of(texts)))
+
+
+def _path(name: str) -> str:
+    """Return the key in `RecoverySet.files`. The host packs its files without the leading slash."""
+    name = name.removeprefix("./")
+    return name if name == CONFIGMAPS or name.startswith("tools/") else f"/{name}"
+
+
+def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMember], aside: str) -> bytes:
+    """Pack the files of one control plane node as a tar archive. Its static pods go into the directory `aside`."""
+    members, out = tuple(members), io.BytesIO()
+    with tarfile.open(fileobj=out, mode="w") as tar:
+        for path, file in sorted(source.files.items()):
+            if not path.startswith("/") or path in SIGNED or _is_kubeconfig(path):
+                continue
+            target = path
+            if path.startswith(MANIFESTS) or path in source.info.kubelet_files:
+                text = recovery_set.file_for_node(path, file.content.decode(), source.info, node, members)
+                file = replace(file, content=text.encode())  # noqa: PLW2901
+            if path.startswith(MANIFESTS):
+                target = f"{aside}/{path.rpartition('/')[2]}"
+            _add(tar, f"{HOST}{target}", file)
+        if tool := source.info.restore_tool:
+            _add(tar, TOOL, replace(source.files[tool], mode=0o700, uid=0, gid=0))
+        _add(tar, CONFIGURATION, ArchivedFile(recovery_set.init_configuration(source.info, node).encode()))
+    return out.getvalue()
+
+
+def _is_kubeconfig(path: str) -> bool:
+    """Check for a kubeadm kubeconfig. It contains a node's own, expiring certificate, so kubeadm creates a new one."""
+    return path.startswith("/etc/kubernetes/") and path.endswith(".conf") and path.count("/") == 3
+
+
+def _add(tar: tarfile.TarFile, name: str, file: ArchivedFile) -> None:
+    entry = tarfile.TarInfo(name)
+    entry.size, entry.mtime = len(file.content), file.modified_s
+    entry.mode, entry.uid, entry.gid = file.mode, file.uid, file.gid
+    tar.addfile(entry, io.BytesIO(file.content))

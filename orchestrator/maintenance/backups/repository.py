@@ -1,0 +1,413 @@
+"""Find snapshots at destinations, download and decrypt them, and verify them by reading every byte."""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import fcntl
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.stores import RECORD_BYTES, Store
+from orchestrator.engine import runs
+from orchestrator.engine.host import Host
+from orchestrator.errors import (
+    ApiError,
+    BackupError,
+    BadUsage,
+    FactUnreadable,
+    HostError,
+    OrchestratorError,
+    Refused,
+    SnapshotInvalid,
+    StoreError,
+)
+from orchestrator.maintenance.backups import recovery_archive
+from orchestrator.maintenance.backups.steps import STAGING
+from orchestrator.maintenance.backups.take_snapshot import read_record, record_name
+from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine
+from orchestrator.maintenance.storage import catalogue, encryption, foreign_snapshots, records
+from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.storage.destinations.url import (
+    is_remote_file,
+    open_store,
+    parse_destination,
+    split_file,
+    subdirectory,
+)
+from orchestrator.maintenance.storage.records import Part, Record
+from orchestrator.output.schema import Shape
+from orchestrator.cluster import topology
+from orchestrator.errors import ApiNotFound
+
+Failed = tuple[str, OrchestratorError]
+
+#: The name prefix of temporary directories.
+_OPENED = "open-"
+#: Errors of one destination, after which the others are still tried.
+DESTINATION_ERRORS = (BackupError, HostError, ApiError)
+
+
+def default_directory() -> Path:
+    """Return the default destination for this user's snapshots."""
+    return runs.snapshots()
+
+
+class Repository:
+    """The snapshots of several destinations. Only destinations on a node's disk need a cluster."""
+
+    def __init__(
+        self,
+        app: Connection,
+        destinations: Sequence[str],
+        node: str = "",
+        *,
+        identities: Sequence[Path] = (),
+        trailer: bool = True,
+    ) -> None:
+        self._app = app
+        self._node = node
+        self.identities = tuple(identities)  # the key files that decrypt snapshots
+        self.trailer = trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
+        self.urls = tuple(dict.fromkeys(parse_destination(d).url for d in destinations)) or (str(default_directory()),)
+
+    def store(self, url: str) -> Store:
+        return open_store(url, host=self._host)
+
+    def _host(self, name: str) -> Host:
+        if name.startswith("sftp://"):
+            return self._app.external_host(name)
+        node = self._node if name == "node" else name
+        if not node:
+            raise BadUsage('"node:" is valid only in --to of `etcd backup`', remedy="use the node's name: NODE:/DIR")
+        ensure_destination_known(self._app, node)
+        return self._app.host(node)
+
+    def catalogues(self, cluster: str = "") -> tuple[tuple[Catalogue, ...], tuple[Failed, ...]]:
+        """Read the snapshots of a cluster, or of all for "". Return what was read, and what could not be."""
+        contents, failed = [], []
+        for url in self.urls:
+            try:
+                content = catalogue.read(self.store(url))
+                snapshots = tuple(s for s in content.snapshots if cluster in ("", s.record.cluster))
+                contents.append(replace(content, snapshots=snapshots))
+            except DESTINATION_ERRORS as err:
+                failed.append((url, err))
+        return tuple(contents), tuple(failed)
+
+    def find(self, name: str) -> StoredSnapshot:
+        """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
+        return self._choose(name, *self.catalogues())
+
+    def copies(self, name: str) -> tuple[tuple[StoredSnapshot, ...], tuple[str, ...], tuple[Failed, ...]]:
+        """Find all copies of a snapshot, the destinations without one, and those that could not be read."""
+        contents, failed = self.catalogues()
+        copies = _copies(contents, self._choose(name, contents, failed).record)
+        having = {s.url for s in copies}
+        return copies, tuple(c.url for c in contents if c.url not in having), failed
+
+    def _choose(self, name: str, contents: Sequence[Catalogue], failed: Sequence[Failed]) -> StoredSnapshot:
+        if not name:
+            raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
+        copies = sorted((s for c in contents for s in c.snapshots), key=lambda s: -s.record.at)
+        if name == "last":
+            # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
+            now = self.now()
+            whole = [s for s in copies if not s.wrong and s.record.at <= now]
+            copies = ([s for s in whole if s.record.reason != "pre-restore"] or whole)[:1]
+        else:
+            exact = [s for s in copies if s.record.name == name]
+            copies = exact or [s for s in copies if s.record.name.startswith(name)]
+        names = sorted({s.record.name for s in copies})
+        if not names:
+            unread = "".join(f"; cannot read {url}: {err}" for url, err in failed)
+            known = [s.record.name for c in contents for s in c.snapshots]
+            known += [file.name for c in contents for file in c.unrecorded]
+            close = difflib.get_close_matches(name, known, n=1, cutoff=0.3) or known[:1]
+            hint = f"did you mean {close[0]}?" if close else "pass the destination that has it with --from"
+            raise BadUsage(
+                f"snapshot {name!r} not found in {', '.join(self.urls)}{unread}",
+                remedy=f"{hint}\nto list the snapshots: {suggest.orchestrator('etcd list')}",
+            )
+        if len(names) > 1:
+            raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
+        return next((s for s in copies if not s.wrong), copies[0])
+
+    def find_file(self, name: str) -> str:
+        """Return the destination that has a file of this name; "" if there is none."""
+        failure: OrchestratorError | None = None
+        for url in self.urls:
+            try:
+                if any(file.name == name for file in self.store(url).names()):
+                    return url
+            except DESTINATION_ERRORS as err:
+                failure = failure or err
+        if failure:
+            raise failure
+        return ""
+
+    def rewrite(self, record: Record, **changes: object) -> tuple[tuple[str, ...], tuple[Failed, ...]]:
+        """Change the record of a snapshot everywhere. Return where it is changed, and where that failed."""
+        contents, unread = self.catalogues()
+        done, failed = [], list(unread)
+        for copy in _copies(contents, record):
+            try:
+                self.rewrite_copy(copy, **changes)
+                done.append(copy.url)
+            except DESTINATION_ERRORS as err:
+                failed.append((copy.url, err))
+        return tuple(done), tuple(failed)
+
+    def rewrite_copy(self, copy: StoredSnapshot, **changes: object) -> None:
+        """Change the record of one copy. The record is read again: it may have been pinned or deleted since."""
+        store = self.store(copy.url)
+        current = records.decode(store.get_bytes(copy.file), copy.file, copy.url)
+        if current.sha256 != copy.record.sha256:
+            raise StoreError(f"{copy.url}: {copy.file} now describes a different snapshot", remedy="try again")
+        store.put_bytes(records.encode(msgspec.structs.replace(current, **changes)), copy.file)
+
+    def now(self) -> float:
+        return self._app.clock.wall()
+
+    def fetch(self, url: str, part: Part, target: Path) -> None:
+        self.store(url).get(part.file, target, limit_bytes=part.size_bytes)
+        if (actual := encryption.measure(target).sha256) != part.sha256:
+            raise SnapshotInvalid(
+                f"{url}: {part.file} has SHA-256 {actual[:16]}…, but its record says {part.sha256[:16]}…",
+                remedy="the file was modified or damaged; use another snapshot, or another destination",
+            )
+
+
+def _copies(contents: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
+    same = (record.name, record.sha256)
+    return tuple(s for c in contents for s in c.snapshots if (s.record.name, s.record.sha256) == same)
+
+
+# ---- open a snapshot --------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedSnapshot:
+    """A decrypted snapshot that was read completely."""
+
+    path: Path  # the file, which exists until the end of the context
+    where: str  # the file, or name and destination, for messages
+    snapshot: Snapshot
+    record: Record | None  # None for a file without one
+    stored: StoredSnapshot | None = None  # the copy at a destination; None for a file
+    trailer: bool = True  # the file has a checksum at its end
+    location: str = ""  # for a file: its absolute path, `NODE:/PATH` or URL, as commands accept it
+
+
+@contextlib.contextmanager
+def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapshot]:
+    """Verify a snapshot, and yield its decrypted file, which is valid inside the context.
+
+    `name` is a local file, a file at a destination (`cp-1:/opt/backup/etcd.db`), or a name, as for `Repository.find`.
+    """
+    path = Path(name)
+    with contextlib.ExitStack() as stack:
+        if path.is_file():
+            packed = foreign_snapshots.is_packed(path)
+            directory = stack.enter_context(temp_directory()) if packed else path.parent
+            yield replace(_verify_file(repository, path, name, directory), location=str(path.absolute()))
+            return
+        if is_remote_file(name):
+            url, file = split_file(name)
+        elif "/" in name:
+            raise BadUsage(
+                f"file {name} not found",
+                remedy=f"check the path, or list the snapshots: {suggest.orchestrator('etcd list')}",
+            )
+        else:
+            try:
+                copy = repository.find(name)
+            except BadUsage:
+                if not name or not (url := repository.find_file(name)):
+                    raise
+                file = name  # from another tool
+            else:
+                yield stack.enter_context(_open_recorded(repository, copy))
+                return
+        directory = stack.enter_context(temp_directory())
+        store = repository.store(url)
+        store.get(file, directory / file, limit_bytes=foreign_snapshots.LIMIT_BYTES)
+        _fetch_record(store, directory / file)
+        verified = _verify_file(repository, directory / file, f"{file} at {url}", directory)
+        yield replace(verified, location=subdirectory(store.url, file))
+
+
+def _fetch_record(store: Store, snapshot: Path) -> None:
+    """Download the record of a downloaded snapshot, if it has one. The record of `x.db` does not apply to `x.db.1`."""
+    copy = snapshot.with_name(record_name(snapshot.name))
+    with contextlib.suppress(StoreError):  # files from other tools have no record
+        store.get(copy.name, copy, limit_bytes=RECORD_BYTES)
+    record = read_record(snapshot)
+    if record and snapshot.name.startswith(f"{record.data.file}."):
+        copy.unlink()
+
+
+def _verify_file(repository: Repository, path: Path, where: str, directory: Path) -> VerifiedSnapshot:
+    """Decompress a file into `directory` if needed, and read it completely. Compare it with the record next to it."""
+    record = read_record(path)
+    plain, trailer = foreign_snapshots.unpack(path, directory, repository.identities), repository.trailer
+    snapshot = examine(plain, trailer=trailer)
+    if record and trailer and record.sha256 != snapshot.sha256:
+        raise SnapshotInvalid(
+            f"{where} does not match the record of {record.name}",
+            remedy=f"use another snapshot; if you replaced it on purpose, delete its record {record_name(path.name)}",
+        )
+    return VerifiedSnapshot(plain, where, snapshot, record, trailer=trailer)
+
+
+@contextlib.contextmanager
+def _open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[VerifiedSnapshot]:
+    if copy.wrong:
+        raise SnapshotInvalid(
+            f"{copy.url}: {copy.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+        )
+    with temp_directory() as directory:
+        path = _fetch_plain(repository, copy, directory)
+        yield VerifiedSnapshot(path, f"{copy.record.name} at {copy.url}", examine(path), copy.record, copy)
+
+
+def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) -> Path:
+    record, identities = copy.record, repository.identities
+    if record.encrypted and not identities:
+        raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
+    stored, plain = directory / record.data.file, directory / f"{record.name}.plain.db"
+    repository.fetch(copy.url, record.data, stored)
+    compressed = ".zst" in record.data.file.partition(records.DATA)[2]
+    if not record.encrypted and not compressed:
+        return stored
+    part = encryption.unpack(stored, plain, compressed=compressed, identities=identities, limit_bytes=record.size_bytes)
+    stored.unlink()
+    if part.sha256 != record.sha256:
+        raise SnapshotInvalid(f"{copy.url}: {record.name} does not match its record", remedy="use another snapshot")
+    return plain
+
+
+# ---- verify all copies ------------------------------------------------------------------------------------------
+
+
+class Copy(Shape):
+    """The copy of a snapshot at one destination."""
+
+    url: str  # The destination.
+    there: bool = True  # Whether the destination has a copy.
+    wrong: str = ""  # Why the copy is damaged. Empty if it is intact, or does not exist.
+    #: Why no machine can be rebuilt from the recovery set. Empty if one can, null without a set.
+    recovery_set: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedCopies:
+    first_intact: VerifiedSnapshot  # the first intact copy. Its file is deleted
+    copies: tuple[Copy, ...] = ()  # the result for each destination that could be read; none for a file
+    failures: tuple[OrchestratorError, ...] = ()  # why copies are damaged, and why destinations could not be read
+    unrecorded: tuple[Failed, ...] = ()  # the destinations whose record could not be updated, with the errors
+
+
+def verify(repository: Repository, name: str) -> VerifiedCopies:
+    """Verify a file, or each copy of a snapshot and its recovery set. Write the time to the records of intact copies.
+
+    If no copy is intact, raise the first copy's error, with the other errors as notes.
+    """
+    try:
+        copies = None if "/" in name or Path(name).is_file() else repository.copies(name)
+    except BadUsage:
+        copies = None  # a file from another tool, or an error, which `open_verified` raises again
+    if copies is None:
+        with open_verified(repository, name) as verified:
+            return VerifiedCopies(verified)
+    stored_copies, absent, unread = copies
+    whole: list[VerifiedSnapshot] = []
+    checked: list[Copy] = []
+    failures: list[OrchestratorError] = []
+    unrecorded: list[Failed] = []
+    for copy in stored_copies:
+        try:
+            with _open_recorded(repository, copy) as verified:
+                recovery_set = _recovery_problem(repository, copy)
+        except DESTINATION_ERRORS as err:
+            checked.append(Copy(copy.url, wrong=str(err)))
+            failures.append(err)
+            continue
+        whole.append(verified)
+        checked.append(Copy(copy.url, recovery_set=recovery_set))
+        try:
+            repository.rewrite_copy(copy, verified=repository.now())
+        except DESTINATION_ERRORS as err:
+            unrecorded.append((copy.url, err))
+    failures += [err for _, err in unread]
+    if not whole:
+        for other in failures[1:]:
+            failures[0].add_note(str(other))
+        raise failures[0]
+    checked += [Copy(url, there=False) for url in absent]
+    return VerifiedCopies(whole[0], tuple(checked), tuple(failures), tuple(unrecorded))
+
+
+def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | None:
+    """Return why no machine can be rebuilt from the recovery set; "" if one can, None without a set."""
+    part = copy.record.recovery
+    if part is None:
+        return None
+    with temp_directory() as directory:
+        stored = directory / part.file
+        repository.fetch(copy.url, part, stored)
+        try:
+            with encryption.decrypt_to_memory(stored, repository.identities, recovery_archive.LIMIT_BYTES) as memory:
+                recovery_archive.read(memory, part.file)
+        except (Refused, FactUnreadable) as err:
+            return str(err)
+    return ""
+
+
+# ---- temporary files --------------------------------------------------------------------------------------------
+
+
+@contextlib.contextmanager
+def temp_directory() -> Iterator[Path]:
+    """Create a directory for decrypted copies next to the snapshots, because /tmp may be small or in memory."""
+    # Directories of killed commands are deleted first: nobody holds their locks.
+    parent = default_directory() / STAGING
+    parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with contextlib.ExitStack() as stack:
+        with _locked(parent):
+            for old in parent.glob(f"{_OPENED}*"):
+                with contextlib.suppress(BlockingIOError), _locked(old, wait=False):
+                    shutil.rmtree(old, ignore_errors=True)
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_OPENED, dir=parent)))
+            stack.enter_context(_locked(directory))
+        yield directory
+
+
+@contextlib.contextmanager
+def _locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
+    """Hold the lock of a directory. The kernel releases it even if the process is killed."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def ensure_destination_known(app: Connection, node: str) -> None:
+    """Make sure that the node in `NODE:/PATH` can be reached, even if the API server is down or has lost its data."""
+    try:
+        app.host(node)
+    except ApiError as err:
+        cluster = topology.only_named(app, err, [node])
+        if isinstance(err, ApiNotFound) and node not in topology.known_hosts(app):
+            raise
+        cluster.connect()

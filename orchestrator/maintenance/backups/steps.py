@@ -1,0 +1,394 @@
+"""The steps of a backup after the snapshot: recovery set, destinations, retention, temporary files."""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+import shlex
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
+from orchestrator.maintenance.backups import recovery_archive as recovery
+from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
+from orchestrator.maintenance.backups.take_snapshot import read_record, staged_snapshot
+from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
+from orchestrator.maintenance.storage import catalogue, records, retention
+from orchestrator.maintenance.storage.destinations.url import missing_directory, open_store, parse_destination
+from orchestrator.maintenance.storage.encryption import measure, memory_file, pack
+from orchestrator.maintenance.storage.records import Part, Record
+from orchestrator.shell import script
+
+#: The local directory of files on their way to a destination.
+STAGING = "staging"
+_PROBLEM = ".lacks"
+#: Flags that refer to files that a component writes.
+_WRITTEN = re.compile(r"log-(path|file|dir|outputs)$|^(data|wal)-dir$")
+
+# Given the CAs, the service account key and its configuration, kubeadm can recreate everything else. The manifests
+# only contain the paths of files such as encryption keys and audit policies, so the script gets those paths, translated
+# to the host. Symlinks are followed.
+# Source: kubeadm's documentation, "Certificate management", and its phases.
+_COLLECT = script(__file__, "collect_recovery_set.sh")
+
+
+# ---- recovery set -----------------------------------------------------------------------------------------------
+
+
+class RecoverySetParams(Params, frozen=True):
+    ACTION = "etcd.recovery"
+
+    file: str
+    recipients: tuple[str, ...]  # age public keys; none for no encryption
+    snapshot: str = ""  # the staged file of the snapshot that the set belongs to
+
+
+class StoreRecoverySet:
+    """Collect the files that new machines need for a rebuild, and encrypt them."""
+
+    params = RecoverySetParams
+
+    def probe(self, reader: ClusterReader, step: Step[RecoverySetParams]) -> Facts:
+        return {"there": reader.local_file(step.params.file) is not None}
+
+    def decide(self, facts: Facts, step: Step[RecoverySetParams], previous: Previous) -> Decision:
+        return (
+            Done("collected") if facts["there"] else Needed("collect certificates, keys, manifests and configuration")
+        )
+
+    def apply(self, writer: ClusterWriter, step: Step[RecoverySetParams], facts: Facts, run: StepContext) -> None:
+        """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
+        # An incomplete set does not fail this step, so that the snapshot is still stored: see `CheckComplete`.
+        run.guard()
+        host = writer.host(step.node)
+        timeout_s = step.timeout_s or 0.0
+        layout, manifests = writer.layout(step.node), host_facts(writer, step.node).manifests
+        flags = [pair for name, manifest in manifests.items() for pair in referenced_files(manifest.text, name)]
+        named = [*kubelet_files(layout), *(path for flag, path in flags if not _WRITTEN.search(flag))]
+        result = host.run(["sh", "-c", _COLLECT, "sh", *named], timeout_s=timeout_s, repeatable=True, private=True)
+        check_result(
+            host, result, remedy=f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
+        )
+        archive = result.stdout
+        try:
+            archive = recovery.with_layout(archive, layout)
+            archive = recovery.with_configuration(archive, lambda: _kubeadm_configuration(writer, step))
+            warnings, problem = recovery.check_collected(io.BytesIO(archive), step.node), None
+        except (BackupError, FactUnreadable, Refused) as err:
+            warnings, problem = (), err
+        with memory_file() as memory:
+            memory.write(archive)
+            memory.flush()
+            memory.seek(0)
+            target = writer.local_path(step.params.file)
+            target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            part = target.with_name(f".{target.name}.part")
+            for old in (target, part, _problem_file(target)):
+                old.unlink(missing_ok=True)
+            pack(Path(f"/dev/fd/{memory.fileno()}"), part, level=3, recipients=step.params.recipients)
+            if problem:
+                save_problem(target, str(problem), problem.remedy)
+            part.replace(target)
+        run.emit("etcd.recovery", file=str(target), size_bytes=target.stat().st_size)
+        for why in warnings:
+            run.emit("etcd.reserved", level="warning", why=why)
+
+
+class CheckCompleteParams(Params, frozen=True):
+    ACTION = "etcd.complete"
+
+    file: str  # the staged recovery set, or the snapshot that was restored into a temporary etcd
+
+
+class CheckComplete:
+    """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed."""
+
+    params = CheckCompleteParams
+
+    def probe(self, reader: ClusterReader, step: Step[CheckCompleteParams]) -> Facts:
+        file = _problem_file(reader.local_path(step.params.file))
+        return json.loads(file.read_text()) if file.is_file() else {}
+
+    def decide(self, facts: Facts, step: Step[CheckCompleteParams], previous: Previous) -> Decision:
+        """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
+        if facts or not previous:
+            return Needed(facts.get("why", "check that the backup is complete"))
+        before = known_problem(step, previous)
+        return Done(f"reported before: {before}" if before else "nothing is missing")
+
+    def apply(self, writer: ClusterWriter, step: Step[CheckCompleteParams], facts: Facts, run: StepContext) -> None:
+        """Report the problem only once, because a resumed run does not collect a new set."""
+        if facts:
+            _problem_file(writer.local_path(step.params.file)).unlink(missing_ok=True)
+            remedy = f"{facts['remedy']}\nthen run the backup again"
+            raise BackupError(f"the snapshot is stored, but {facts['why']}", remedy=remedy)
+
+
+def known_problem(step: Step[Any], previous: Previous) -> str:
+    """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
+    return str(previous.get(step.id, {}).get("why", ""))
+
+
+def save_problem(staged: Path, why: str, remedy: str) -> None:
+    """Keep what is wrong with a staged file until everything is stored: see `CheckComplete`."""
+    _problem_file(staged).write_text(json.dumps({"why": why, "remedy": remedy}))
+
+
+def has_problem(staged: Path) -> bool:
+    """Return whether `save_problem` was called for the file."""
+    return _problem_file(staged).is_file()
+
+
+def _problem_file(staged: Path) -> Path:
+    return staged.with_name(f"{staged.name}{_PROBLEM}")
+
+
+def _kubeadm_configuration(reader: ClusterReader, step: Step[Any]) -> str:
+    """Read kubeadm's configuration from the API, or else from the snapshot; "" if neither has it."""
+    try:
+        if step.params.without_api:
+            reader.ping_api()  # fails fast, whereas the next request would wait for the API
+        return reader.kubeadm_configuration()
+    except ApiError:
+        path = reader.local_file(step.params.snapshot)
+        return kubeadm_configuration(path) if path else ""
+
+
+# ---- destinations -----------------------------------------------------------------------------------------------
+
+
+class StoreParams(Params, frozen=True):
+    ACTION = "etcd.store"
+
+    file: str
+    recovery: str  # the staged recovery set; "" without one
+    destinations: tuple[str, ...]
+    recipients: tuple[str, ...]  # age public keys; none for no encryption
+    level: int | None  # the compression level of zstd; None for no compression
+    pin: str  # why the snapshot is pinned; "" if it is not
+    used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
+
+
+class StoreSnapshot:
+    """Upload the snapshot with its record to every destination."""
+
+    params = StoreParams
+
+    def __init__(self) -> None:
+        self._packed: dict[str, tuple[Path, Part]] = {}
+
+    def probe(self, reader: ClusterReader, step: Step[StoreParams]) -> Facts:
+        record = read_record(reader.local_file(step.params.file))
+        if record is None:
+            return {"stored": {}}
+        return {"stored": {url: _is_stored(reader, step, url, record) for url in step.params.destinations}}
+
+    def decide(self, facts: Facts, step: Step[StoreParams], previous: Previous) -> Decision:
+        missing = [url for url in step.params.destinations if facts["stored"].get(url) is not True]
+        return Needed(f"to {', '.join(missing)}") if missing else Done("at every destination")
+
+    def apply(self, writer: ClusterWriter, step: Step[StoreParams], facts: Facts, run: StepContext) -> None:
+        path, record = staged_snapshot(writer, step.params.file)
+        failed: list[tuple[str, OrchestratorError]] = []
+        done = [url for url, stored in facts["stored"].items() if stored is True]
+        for url in (u for u in step.params.destinations if u not in done):
+            run.guard()
+            try:
+                self._put(writer, step, path, record, url, run)
+                done.append(url)
+            except OrchestratorError as err:
+                failed.append((url, err))
+        if failed:
+            first = failed[0][1]
+            for url, other in failed[1:]:
+                first.add_note(f"{url}: {other}")
+            nowhere = "no destination has it; the snapshot is still on this machine"
+            first.add_note(f"stored at {', '.join(done)}" if done else nowhere)
+            raise first
+
+    def _put(
+        self, writer: ClusterWriter, step: Step[StoreParams], path: Path, record: Record, url: str, run: StepContext
+    ) -> None:
+        destination = parse_destination(url)
+        store = writer.store(destination.url, step.node, open_store)
+        if url in step.params.used and (gone := missing_directory(url)):
+            # Such as a directory on a share that is not mounted.
+            make = f"mkdir {shlex.quote(str(gone))}"
+            raise StoreError(
+                f"{url} had snapshots at the last backup, but no longer exists",
+                remedy=f"mount its disk or share and try again; if it was deleted on purpose: {make}",
+            )
+        changes: dict[str, Any] = {"pin": step.params.pin}
+        if destination.file:
+            data = msgspec.structs.replace(record.data, file=destination.file)
+        else:
+            path, data = self._pack(step, path, record)
+            part = None
+            if step.params.recovery and (staged := writer.local_file(step.params.recovery)):
+                part = msgspec.structs.replace(measure(staged), file=f"{record.name}{records.RECOVERY}.zst.age")
+                store.put(staged, part.file, part.sha256)
+            changes |= {"recovery": part, "recipients": step.params.recipients}
+        record = msgspec.structs.replace(record, data=data, **changes)
+        store.put(path, data.file, data.sha256)
+        name = destination.file.removesuffix(records.DATA) or record.name
+        store.put_bytes(records.encode(record), name + records.RECORD)
+        run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
+
+    def _pack(self, step: Step[StoreParams], path: Path, record: Record) -> tuple[Path, Part]:
+        """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
+        if step.id not in self._packed:
+            level, recipients = step.params.level, step.params.recipients
+            target = path.with_name(path.name + (".zst" if level is not None else "") + (".age" if recipients else ""))
+            part = record.data
+            if target != path:
+                target.unlink(missing_ok=True)
+                part = pack(path, target, level=level, recipients=recipients, sha256=record.sha256)
+            file = f"{record.name}{records.DATA}{target.name.partition(records.DATA)[2]}"
+            self._packed[step.id] = target, msgspec.structs.replace(part, file=file)
+        return self._packed[step.id]
+
+
+def _is_stored(reader: ClusterReader, step: Step[Any], url: str, record: Record) -> bool | str:
+    """Check whether a destination has all files of a snapshot. Return the error if it cannot be read."""
+    destination = parse_destination(url)
+    try:
+        stored = catalogue.read(reader.read_store(destination.url, step.node, open_store)).snapshots
+    except OrchestratorError as err:
+        return str(err)
+    return any(
+        (s.record.name, s.record.sha256) == (record.name, record.sha256)
+        and not s.wrong
+        and destination.file in ("", s.record.data.file)
+        for s in stored
+    )
+
+
+# ---- retention --------------------------------------------------------------------------------------------------
+
+
+class RetentionParams(Params, frozen=True):
+    ACTION = "etcd.retain"
+
+    file: str
+    destinations: tuple[str, ...]
+    keep: str  # the policy, as `--keep` takes it
+    unfinished: tuple[str, ...]  # runs that have not completed. Their snapshots are kept
+    recovery: str  # the staged recovery set; "" without one
+
+
+class ApplyRetention:
+    """Delete the snapshots of this cluster that the policy does not keep."""
+
+    params = RetentionParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def probe(self, reader: ClusterReader, step: Step[RetentionParams]) -> Facts:
+        """Return for each destination the snapshots to delete, with the reasons."""
+        # Nothing is deleted before there is a new snapshot, or for one whose recovery set lacks something: older sets
+        # may be complete.
+        record = read_record(reader.local_file(step.params.file))
+        if record is None:
+            return {"going": None}
+        recovery_set = step.params.recovery
+        if recovery_set and has_problem(reader.local_path(recovery_set)):
+            return {"going": {}, "why": "the new recovery set is incomplete"}
+        urls = (url for url in step.params.destinations if not parse_destination(url).file)
+        return {"going": {url: self._expired(reader, step, url, record) for url in urls}}
+
+    def decide(self, facts: Facts, step: Step[RetentionParams], previous: Previous) -> Decision:
+        if facts["going"] is None:
+            return Needed(f"apply the retention policy {step.params.keep}")
+        names = [name for expired in facts["going"].values() for name in expired]
+        if not names:
+            return Done(facts.get("why", "nothing to delete"))
+        return Needed(f"{len(names)} to delete: {', '.join(names[:3])}")
+
+    def apply(self, writer: ClusterWriter, step: Step[RetentionParams], facts: Facts, run: StepContext) -> None:
+        """Delete the files of each snapshot, the record last, so that a partly deleted snapshot is deleted later."""
+        for url, expired in (facts["going"] or {}).items():
+            store = writer.store(url, step.node, open_store)
+            for stored in catalogue.read(store).snapshots:
+                if stored.record.name in expired:
+                    run.guard()
+                    for file in stored.files:
+                        store.remove(file)
+                    why = expired[stored.record.name]
+                    run.emit("etcd.removed", destination=store.url, snapshot=stored.record.name, why=why)
+
+    def _expired(self, reader: ClusterReader, step: Step[RetentionParams], url: str, new: Record) -> dict[str, str]:
+        stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
+        ours = [s for s in stored if (s.record.cluster, s.record.ca_sha256) == (new.cluster, new.ca_sha256)]
+        results = retention.evaluate(
+            [s.record for s in ours],
+            retention.parse(step.params.keep),
+            self._clock.wall(),
+            unfinished=step.params.unfinished,
+            good={s.record.name for s in ours if not s.wrong},
+        )
+        return {result.record.name: result.rules[0] for result in results if not result.keep}
+
+
+# ---- temporary files --------------------------------------------------------------------------------------------
+
+
+def staged_files(directory: Path, plan: str) -> list[Path]:
+    """List the staged files of a plan; none if the directory does not exist."""
+    return list(directory.glob(f"*{plan}.*")) if directory.is_dir() else []
+
+
+class SupersedeParams(Params, frozen=True):
+    ACTION = "etcd.supersede"
+
+    plans: tuple[str, ...]  # failed runs, whose files are no longer needed
+
+
+class _StagedFilesStep:
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        for name in facts["left"]:
+            (writer.local_path(STAGING) / name).unlink(missing_ok=True)
+
+
+class SupersedeBackups(_StagedFilesStep):
+    """Delete the staged files of earlier backups: this one takes a newer snapshot."""
+
+    params = SupersedeParams
+
+    def probe(self, reader: ClusterReader, step: Step[SupersedeParams]) -> Facts:
+        files = (path for plan in step.params.plans for path in staged_files(reader.local_path(STAGING), plan))
+        return {"left": sorted(path.name for path in files)}
+
+    def decide(self, facts: Facts, step: Step[SupersedeParams], previous: Previous) -> Decision:
+        if facts["left"]:
+            return Needed(f"temporary files from failed runs: {', '.join(step.params.plans)}")
+        return Done("no temporary files from failed runs")
+
+
+class UnstageParams(Params, frozen=True):
+    """The files are those of `plan`."""
+
+    ACTION = "etcd.unstage"
+
+
+class UnstageFiles(_StagedFilesStep):
+    params = UnstageParams
+
+    def probe(self, reader: ClusterReader, step: Step[UnstageParams]) -> Facts:
+        """List the files. Only `undo` deletes the saved problems, because `CheckComplete` reads them."""
+        staged = staged_files(reader.local_path(STAGING), step.params.plan)
+        return {"left": sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM)}
+
+    def decide(self, facts: Facts, step: Step[UnstageParams], previous: Previous) -> Decision:
+        """Done when there are none. Before the first step, files are still to come."""
+        return Needed("the staged snapshot") if facts["left"] or not previous else Done("no temporary files")

@@ -1,0 +1,228 @@
+"""The step that takes a snapshot of etcd on a host, downloads it, verifies it and writes its record."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from orchestrator import __version__
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import CLUSTER, cluster_name
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.topology import saved_hosts
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import STATE, check_result
+from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import ApiError, FactUnreadable, HostError, OrchestratorError, Refused
+from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_hash, parse_host
+from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
+from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
+from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.snapshots.snapshot import Peer, Snapshot, examine, is_intact
+from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
+from orchestrator.maintenance.storage.records import KeyHash, Part, Record, RecordedHost
+from orchestrator.shell import script
+from orchestrator.transport.locate import destination_of
+
+DOWNLOAD_S = 1800.0
+
+# `etcdctl snapshot save` takes one endpoint, and waits forever if it does not respond. It writes FILE.part, syncs it
+# and renames it. etcd sends as fast as the client reads, which slows down all other clients. So if systemd can start
+# etcdctl (SELinux may prevent that for a container's binary), it gets a CPU quota, in slices that are shorter than an
+# API request. systemd-run reports success for a unit that SIGTERM terminated.
+# Source: etcdctl; measured, docs/dev/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
+_SAVE = script(__file__, "save_snapshot.sh")
+#: The CPU quota. Before a restore, etcdctl has no quota, because speed matters more then.
+_SHARE = "10%"
+#: The database may grow while it is copied.
+_ROOM = 1.1
+
+
+def record_name(file: str) -> str:
+    """Return the file name of a snapshot's record."""
+    return file.partition(records.DATA)[0] + records.RECORD
+
+
+def read_record(snapshot: Path | None) -> Record | None:
+    """Read the record next to a snapshot; None without one. Other tools also write JSON files there."""
+    if snapshot is None:
+        return None
+    file = snapshot.with_name(record_name(snapshot.name))
+    content = file.read_bytes() if file.is_file() else b""
+    return records.decode(content, file.name, str(file.parent)) if records.is_record(content) else None
+
+
+def staged_snapshot(reader: ClusterReader, file: str) -> tuple[Path, Record]:
+    """Return the downloaded snapshot of a run, with its record."""
+    path = reader.local_file(file)
+    record = read_record(path)
+    if path is None or record is None:
+        raise FactUnreadable("the staged snapshot no longer exists", remedy="start a new backup")
+    return path, record
+
+
+def write_record(path: Path, record: Record) -> None:
+    DirectoryStore(path.parent).put_bytes(records.encode(record), path.with_suffix(records.RECORD).name)
+
+
+class SnapshotParams(Params, frozen=True):
+    ACTION = "etcd.snapshot"
+
+    file: str  # the local file of the snapshot
+    reason: str  # why it is taken: one of `etcd.backup.records.REASONS`
+    hosts: tuple[RecordedHost, ...] = ()  # for the record
+
+
+class TakeSnapshot:
+    """Take a snapshot of etcd, and keep it on this machine with its record."""
+
+    params = SnapshotParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._verified: dict[Path, tuple[int, ...]] = {}
+
+    def probe(self, reader: ClusterReader, step: Step[SnapshotParams]) -> Facts:
+        """Check whether the snapshot is here, is intact, and has a record."""
+        # A file that this process has verified is not read again, unless it was changed.
+        path = reader.local_file(step.params.file)
+        intact = (
+            path is not None
+            and read_record(path) is not None
+            and (self._verified.get(path) == _file_version(path) or is_intact(path))
+        )
+        return {"path": str(path or ""), "intact": intact}
+
+    def decide(self, facts: Facts, step: Step[SnapshotParams], previous: Previous) -> Decision:
+        return Done(f"verified: {facts['path']}") if facts["intact"] else Needed("save and verify a snapshot")
+
+    def apply(self, writer: ClusterWriter, step: Step[SnapshotParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        name = step.params.file.rpartition("/")[2]
+        path = f"{STATE}/{step.params.plan}/{name}"
+        host, timeout_s = writer.host(step.node), step.timeout_s or DOWNLOAD_S
+        etcd = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
+        if etcd.service and "etcdctl" not in etcd.tools:
+            raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install("etcdctl"))
+        # Any member of an external etcd may answer, also the largest.
+        statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
+        needed = int(_ROOM * max((status.db_size_bytes for status in statuses if status), default=0))
+        share = "" if step.params.reason == "pre-restore" else _SHARE
+        argv = ["sh", "-c", _SAVE, "sh", path, f"{timeout_s:.0f}s", str(needed), share]
+        result = host.run(argv, timeout_s=timeout_s, repeatable=True)
+        check_result(host, result, remedy=f"check that etcd is running on {step.node} and that {STATE} has free space")
+        at = self._clock.wall()
+        local = writer.download(step.node, path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
+        try:
+            snapshot = examine(local)
+            server = _api_server(writer, etcd, step.params.control_planes)
+            _check_keys(snapshot, step.node, server, host_facts(writer, step.node))
+        except OrchestratorError:
+            local.unlink(missing_ok=True)
+            raise
+        self._verified[local] = _file_version(local)
+        record = _record(writer, step, etcd, server, snapshot, at, run.run)
+        write_record(local, record)
+        host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
+        size_bytes, keys, revision = snapshot.size_bytes, snapshot.keys, snapshot.revision
+        run.emit("etcd.snapshot", file=str(local), size_bytes=size_bytes, keys=keys, revision=revision)
+
+
+def _file_version(path: Path) -> tuple[int, ...]:
+    """Return numbers that change when a file is written or replaced."""
+    status = path.stat()
+    return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def _api_server(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
+    """Return the member's host if it has an API server, else the first control plane node that responds."""
+    for name in () if etcd.servers else control_planes:
+        with contextlib.suppress(HostError):
+            if (host := parse_host(name, reader.ask(name, ETCD_HOST))).servers:
+                return host
+    return etcd
+
+
+def _check_keys(snapshot: Snapshot, node: str, server: EtcdHost, host: HostFacts) -> None:
+    """Check that a snapshot has the keys of the API server. Source: kube-apiserver, `--etcd-prefix`."""
+    manifest = host.manifests.get("kube-apiserver")
+    root = f"/{((manifest.flag('etcd-prefix') if manifest else server.prefix) or 'registry').strip('/')}/"
+    # `prefixes` have only the beginning of a long root.
+    if not any(f"{prefix}/".startswith(root) or root.startswith(f"{prefix}/") for prefix in snapshot.prefixes):
+        raise FactUnreadable(
+            f"the snapshot from {node} is not a backup of this cluster: "
+            f"none of its {snapshot.keys} keys is under {root}",
+            remedy=f"check which etcd the API server uses: --etcd-servers in "
+            f"{server.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {server.node}",
+        )
+
+
+def _record(
+    reader: ClusterReader, step: Step[Any], etcd: EtcdHost, server: EtcdHost, snapshot: Snapshot, at: float, run: str
+) -> Record:
+    host = host_facts(reader, step.node)
+    try:
+        if step.params.without_api:
+            reader.ping_api()  # fails fast, whereas the next request would wait for the API
+        name = cluster_name(reader.kubeadm_configuration())
+    except ApiError:  # during a restore the API is down
+        # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
+        manager = host.manifests.get("kube-controller-manager")
+        name = (manager.flag("cluster-name") if manager else "") or CLUSTER
+    facts = read_external_members(reader, step.node) if etcd.external else read_members(reader, (step.node,))
+    cluster_id = next((s.cluster for s in facts.statuses), 0)
+    return Record(
+        name=records.snapshot_name(name, at, snapshot.revision),
+        at=at,
+        reason=step.params.reason,
+        run=run,
+        cluster=name,
+        cluster_id=f"{cluster_id:x}",
+        ca_sha256=server.ca_sha256,
+        node=step.node,
+        etcd=etcd.version or next((s.version for s in facts.statuses), ""),
+        storage=snapshot.storage,
+        kubernetes=str(host.server or server.kubernetes or ""),
+        revision=snapshot.revision,
+        compact_revision=snapshot.compact_revision,
+        raft_index=snapshot.consistent_index,
+        raft_term=snapshot.term,
+        keys=snapshot.keys,
+        prefixes=dict(snapshot.prefixes),
+        alarms=snapshot.alarms,
+        size_bytes=snapshot.size_bytes,
+        sha256=snapshot.sha256,
+        data=Part(file=step.params.file.rpartition("/")[2], size_bytes=snapshot.size_bytes, sha256=snapshot.sha256),
+        members=tuple(
+            Peer(id=f"{m.id:x}", name=m.name, peer_urls=m.peer_urls, client_urls=m.client_urls) for m in facts.members
+        ),
+        hosts=step.params.hosts,
+        tool=__version__,
+        hashed=_key_hash(reader, step.node, snapshot.revision),
+    )
+
+
+def _key_hash(reader: ClusterReader, node: str, revision: int) -> KeyHash | None:
+    """Ask the member for the hash of its keys at a revision; None if it is unavailable, as after a compaction."""
+    # Source: seen on etcd 3.6.6: after a compaction the member may answer with the stored hash of a later revision, and
+    # reports that revision. etcd 3.5 does not report the revision.
+    answer = parse_hash(reader.ask(node, ETCD_HASH, str(revision)))
+    if answer is None or answer.revision != revision:
+        return None
+    return KeyHash(value=answer.hash, compact_revision=answer.compact_revision)
+
+
+def recorded_hosts(
+    app: Connection, hosts: Mapping[str, EtcdHost], unreached: Iterable[str] = ()
+) -> tuple[RecordedHost, ...]:
+    """Return the hosts' addresses for a snapshot's record. With kubeadm, the member list already has them."""
+    if any(host.stacked for host in hosts.values()):
+        return ()
+    others = (host for host in saved_hosts(app).values() if destination_of(host))
+    places = {host.name: ("", host.provider_id) for host in others} | app.machines.places()
+    return tuple(RecordedHost(name, *places[name]) for name in (*hosts, *unreached) if name in places)

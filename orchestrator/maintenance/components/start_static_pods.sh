@@ -1,0 +1,32 @@
+# $1 … the components to start
+# A kubelet that has started the same static pod several times in ten minutes waits up to five minutes before the next
+# start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
+# `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
+. ./maintenance/components/etcd_data.sh; . ./maintenance/health/kubelet_access.sh; . ./cluster/facts/pod_logs.sh
+for name in "$@"; do
+  if ! static_among "$name"; then let_go "$name"
+  elif [ ! -f "$pods/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi
+done
+! static_among "$@" || awake
+case " $* " in *" kube-controller-manager "*) kubelet_access ;; esac
+backs_off() {
+  journalctl --quiet --unit=kubelet --since=-30s --output=cat 2> /dev/null |
+    grep -q "back-off .* restarting failed container=$1 "
+}
+n=0 again=
+for name in "$@"; do
+  until alive "$name"; do
+    n=$((n + 1))
+    if static_among "$name"; then
+      if [ "$n" -ge 360 ]; then
+        said=$(last_log_line "$name")
+        echo "$name did not start: ${said:-see journalctl -u kubelet}" >&2; exit 6
+      fi
+      if [ -z "$again" ] && [ "$((n % 20))" = 0 ] && backs_off "$name"; then again=no; systemctl restart kubelet; fi
+    elif [ "$n" -ge 360 ] || [ "$(property "$(unit_of "$name")" ActiveState)" = failed ]; then
+      echo "$name did not start: see journalctl -u $(unit_of "$name")" >&2; exit 6
+    fi
+    sleep 0.5
+  done
+done
+rmdir -- "$aside" 2> /dev/null || true

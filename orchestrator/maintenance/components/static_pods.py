@@ -1,0 +1,110 @@
+"""The control plane's static pods: their versions, their data, and what to do when they fail."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import HostFacts, parse_static_pods
+from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC, OtherData, data_dir, keep_data, parse_other_data
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Step
+from orchestrator.errors import HostError
+from orchestrator.maintenance.packages.steps import host_facts, target_version
+
+
+def static_pod_versions(host: HostFacts) -> dict[str, Any]:
+    """Return the versions of static pods, by manifest and by process, as JSON values."""
+    return {
+        "manifests": {name: str(m.version) for name, m in host.manifests.items() if name in STATIC},
+        "components": {name: str(v) for name, v in host.components.items() if name in STATIC},
+    }
+
+
+def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
+    """Return the components whose pod, or mirror pod in the API, does not match the manifest."""
+    return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node))
+
+
+def find_other_data(reader: ClusterReader, host: HostFacts, then: str) -> OtherData | None:
+    """Return the data on which a new manifest would start etcd, if that is not its current data.
+
+    `then` is the data directory in the new manifest, or the path of that manifest.
+    """
+    now = host.manifests["etcd"].data_dir if "etcd" in host.manifests else ""
+    if not now or not then or now == then:
+        return None
+    return parse_other_data(reader.ask(host.node, queries.OTHER_DATA, now, then), now)
+
+
+def find_misplaced_data(
+    reader: ClusterReader, hosts: Mapping[str, HostFacts], configuration: str
+) -> dict[str, tuple[str, str]]:
+    """Return each node whose etcd kubeadm would start on different data, with that data's location and a hint.
+
+    `hosts` has all control plane nodes, and `configuration` is kubeadm's ClusterConfiguration.
+    """
+    then = data_dir(configuration)
+    found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], then))
+    directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
+    return {
+        name: (str(data), keep_data(name, data, configuration, directories)) for name, data in found.items() if data
+    }
+
+
+def describe_static_pods(reader: ClusterReader, node: str) -> str:
+    """Describe what is running on a control plane node, for an error."""
+    try:
+        versions = static_pod_versions(host_facts(reader, node))
+    except HostError as err:
+        return f"cannot determine what is running on {node}: {err}"
+    manifests, components = versions["manifests"], versions["components"]
+    pods = []
+    for name in STATIC:
+        if name in manifests or name in components:
+            manifest, process = manifests.get(name, "none"), components.get(name, "not running")
+            pods.append(f"{name} {process}" + ("" if manifest.startswith(process) else f" (manifest {manifest})"))
+    return f"current state of {node}: {'; '.join(pods) or 'no static pods'}; kubeadm's backups are in {BACKUPS}"
+
+
+def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
+    """Return the hints for a failed step of an upgrade or a rollback.
+
+    `resume` and a plain `undo` are not among them: every error of a run ends with those.
+    """
+    hints = ["fix the cause, then resume the run"]
+    if not step.params.version:  # not an upgrade: no version has changed
+        return hints[0]
+    only = control_plane and len(step.params.control_planes) == 1
+    rollback = suggest.orchestrator("upgrade rollback", step.node)
+    if not getattr(step.params, "rollback", False):
+        hints += _retry_hints(step, run)
+        if control_plane:
+            without_api = " (works even while the API server is down)" if only else ""
+            hints.append(f"to roll this node back to its previous version{without_api}: {rollback}")
+        return "\n".join(hints)
+    if only and not step.params.without_api:
+        hints.append(f"if the API server stays down, start the rollback again without it: {rollback}")
+    if only:
+        hints.append(
+            f"as a last resort, restore kubeadm's backups in {BACKUPS}/kubeadm-backup-* on {step.node} by hand: "
+            f"{suggest.orchestrator('help rollback')}"
+        )
+    return "\n".join(hints)
+
+
+def _retry_hints(step: Step[Any], run: str) -> list[str]:
+    """Return how to start the upgrade again with different options."""
+    version = str(target_version(step)).removeprefix("v")
+    emulated = getattr(step.params, "emulated", None)
+    if emulated is None:
+        again = suggest.orchestrator("upgrade apply --to", version)
+    elif emulated:
+        again = suggest.orchestrator("upgrade apply --trial --to", version)
+    else:
+        again = suggest.orchestrator("upgrade finish --to", version)
+    options = "--no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept NAME"
+    return [f"to retry with other options ({options}): {suggest.orchestrator('undo', run, '--abandon')} && {again}"]

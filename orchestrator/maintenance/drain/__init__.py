@@ -1,0 +1,1 @@
+"""Evict or move the pods of a node."""

@@ -1,0 +1,198 @@
+"""Count how many pods may be evicted now, for each PDB and for each workload without one. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from orchestrator.kube.workloads import ApplicationKey, replicated
+from orchestrator.maintenance.drain.waits import WAITING_FOR, waiting_for_new_pod
+from orchestrator.maintenance.eviction.budgets import explained
+
+if TYPE_CHECKING:
+    from orchestrator.kube.model import Budget, Pod
+
+#: How often an eviction is tried although a PDB allows none: the watch may be broken, or its numbers stale.
+PROBE_S = 5.0
+
+
+@dataclass(slots=True)
+class BudgetAccount:
+    """What a PDB still allows. Evictions that its numbers do not show yet are subtracted.
+
+    Source: policy/v1 `status.disruptedPods`: the server adds a pod there in the same write that decrements
+    `disruptionsAllowed`; the controller removes the pod when it has seen the deletion.
+    """
+
+    budget: Budget
+    granted_at: float = -math.inf  # the time of the last eviction
+    unseen: set[str] = field(default_factory=set)
+    shut: bool = False  # the API server has refused an eviction since the last update
+    probe_at: float | None = None
+
+    @property
+    def why(self) -> str:
+        """Why no eviction is allowed."""
+        taken = not self.shut and self.budget.allowed > 0
+        return explained(self.budget) + ("; evictions in progress use that up" if taken else "")
+
+    def room(self) -> bool:
+        """Return whether another pod may be evicted."""
+        return not self.shut and self.budget.allowed - len(self.unseen) > 0
+
+    def update(self, budget: Budget) -> None:
+        """Record the new numbers."""
+        self.budget = budget
+        self.unseen -= budget.disrupted
+        self.shut = False
+        self._settle()
+
+    def uncount(self, pod: str) -> None:
+        """Stop counting a pod, by name: its eviction was refused, or the pod is gone."""
+        self.unseen.discard(pod)
+        self._settle()
+
+    def tried_at(self, now: float) -> float:
+        """Return when to try an eviction although the PDB allows none."""
+        if self.probe_at is None:
+            self.probe_at = now + PROBE_S
+        return self.probe_at
+
+    def tried(self, now: float) -> None:
+        """Note that an eviction is tried now although the PDB allows none."""
+        self.probe_at = now + PROBE_S
+
+    def _settle(self) -> None:
+        if self.room():
+            self.probe_at = None
+
+
+@dataclass(slots=True, eq=False)
+class ApplicationAccount:
+    """How many pods of a workload without a PDB may leave the node.
+
+    With ready pods on other nodes, all may leave. Else as many stay ready as with a PDB of `maxUnavailable: 50%`,
+    until replacements are ready. A single replica does not wait. Nobody asked for this protection, so it ends after
+    `patience_s` without another ready replacement, and at the latest at `latest_at`.
+    """
+
+    identity: ApplicationKey
+    pods: frozenset[str]  # UIDs of the pods to evict
+    patience_s: float
+    latest_at: float
+    taken: Collection[str]  # UIDs of the pods that are evicted from any node
+    ends_at: float  # when the protection ends
+    here: set[str] = field(default_factory=set)  # UIDs of ready pods on the node that are not being evicted
+    #: The other pods of the workload, by UID; None before the namespace was read.
+    others: dict[str, Pod] | None = None
+    ready: set[str] = field(default_factory=set)  # UIDs of the other pods that are ready
+    needed: int = 0
+    over: bool = False  # the protection has ended
+
+    @property
+    def key(self) -> str:
+        """`namespace/kind/name`, which is never the key of a PDB."""
+        return f"{self.identity.namespace}/{self.identity.kind}/{self.identity.name}"
+
+    @property
+    def name(self) -> str:
+        """The name in messages."""
+        return f"{self.identity.kind} {self.identity.namespace}/{self.identity.name}"
+
+    @property
+    def why(self) -> str:
+        """What pods wait for while no eviction is allowed."""
+        if self.others is None:
+            return f"{WAITING_FOR}the list of the workload's other pods"
+        return waiting_for_new_pod([self.identity.name], "the last one")
+
+    @property
+    def short(self) -> bool:
+        """Whether some pods have to wait for replacements."""
+        return self.others is not None and len(self.ready.difference(self.taken)) < self.needed
+
+    @property
+    def unready(self) -> tuple[Pod, ...]:
+        """The other pods that are not ready."""
+        return tuple(p for uid, p in (self.others or {}).items() if uid not in self.ready)
+
+    @property
+    def probe_at(self) -> float | None:
+        """When the protection ends; None while another pod may leave."""
+        return None if self.room() else self.ends_at
+
+    def covers(self, pod: Pod) -> bool:
+        """Return whether `pod` is one of the pods to evict."""
+        return pod.uid in self.pods
+
+    def room(self) -> bool:
+        """Return whether another pod may be evicted."""
+        if self.over or self.others is None:
+            return self.over
+        return len(self.here) + len(self.ready.difference(self.taken)) > self.needed
+
+    def set_pods(self, pods: Iterable[Pod], now: float) -> None:
+        """Record all `pods` of the namespace."""
+        self.others, self.ready, own = {}, set(), 0
+        for pod in pods:
+            own += pod.uid in self.pods and pod.deleting_since is None and not pod.finished
+            self.note(pod, now, gone=False)
+        # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
+        others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
+        self.needed = 1 if self.ready else (own + others) // 2
+        self.ends_at = min(self.latest_at, now + self.patience_s)
+
+    def note(self, pod: Pod, now: float, *, gone: bool) -> None:
+        """Record the state of another pod of the workload. Pods of other workloads are ignored."""
+        if self.others is None or pod.uid in self.pods or replicated(pod) != self.identity:
+            return
+        self.others.pop(pod.uid, None)
+        if gone or pod.deleting_since is not None or pod.finished:
+            self.ready.discard(pod.uid)
+            return
+        self.others[pod.uid] = pod
+        if not pod.ready:
+            self.ready.discard(pod.uid)
+        elif pod.uid not in self.ready:
+            self.ready.add(pod.uid)
+            self.ends_at = min(self.latest_at, now + self.patience_s)
+
+    def tried_at(self, now: float) -> float:
+        """Return when the protection ends."""
+        return self.ends_at
+
+    def tried(self, now: float) -> None:
+        """End the protection."""
+        self.over = True
+
+
+@dataclass(frozen=True, slots=True)
+class Replacing:
+    """How long pods of workloads without a PDB wait for replacements."""
+
+    pods: Collection[str] = ()  # UIDs of the pods that fit on another node; only these can have replacements
+    patience_s: float = 0.0  # how long a workload waits for its next ready replacement
+    ends_at: float = math.inf  # when all workloads stop waiting, on the queue's clock; infinity for never
+    taken: Collection[str] = ()  # UIDs of the pods that are evicted from any node; the caller updates them
+
+
+def application_accounts(
+    pods: Iterable[Pod], budgets: Iterable[BudgetAccount], replacing: Replacing, now: float
+) -> dict[str, ApplicationAccount]:
+    """Return an account for each workload that waits for replacements and that no PDB covers."""
+    applications: dict[ApplicationKey, list[Pod]] = defaultdict(list)
+    for pod in pods:
+        if pod.uid in replacing.pods and (identity := replicated(pod)):
+            applications[identity].append(pod)
+    accounts = (
+        ApplicationAccount(
+            identity, frozenset(p.uid for p in own), replacing.patience_s, replacing.ends_at, replacing.taken,
+            ends_at=min(replacing.ends_at, now + replacing.patience_s),
+        )
+        for identity, own in applications.items()
+        if not any(account.budget.covers(p) for account in budgets for p in own)
+    )  # fmt: skip
+    return {account.key: account for account in accounts}

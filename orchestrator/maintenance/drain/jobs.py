@@ -1,0 +1,91 @@
+"""The step between a cordon and a drain that lets the node's Jobs finish: `--wait-for-jobs`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.errors import GoalNotReached
+from orchestrator.maintenance.eviction.judging import runs_job
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.output.text import ago, count
+from orchestrator.text import elapsed, names
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from orchestrator.engine.clock import Clock
+    from orchestrator.engine.runner import StepContext
+    from orchestrator.kube.model import Pod
+    from orchestrator.kube.protocols import KubeReader, KubeWriter
+
+
+def describe_jobs(pods: Iterable[Pod], now: float) -> list[str]:
+    """Describe the Jobs that run in `pods`, the oldest first. `now` is wall-clock time."""
+    jobs: dict[str, list[Pod]] = defaultdict(list)
+    for pod in sorted(pods, key=lambda pod: pod.created):
+        if pod.controller and runs_job(pod):
+            jobs[f"{pod.namespace}/{pod.controller.name}"].append(pod)
+    return [f"{job} ({_details(own, now)})" for job, own in jobs.items()]
+
+
+def _details(pods: Sequence[Pod], now: float) -> str:
+    several = count(len(pods), "pod") if len(pods) > 1 else ""
+    return ", ".join(filter(None, (several, f"running for {ago(now - pods[0].created)}", pods[0].waiting_reason)))
+
+
+class AwaitJobsParams(Params, frozen=True):
+    """Which Jobs are waited for. The timeout of the step says how long."""
+
+    ACTION = "node.wait_for_jobs"
+
+    cordon: str  # the id of the step that makes the node unschedulable
+    pod_selector: str = ""  # the drain's `--pod-selector`
+
+
+class AwaitJobs:
+    """`node.wait_for_jobs`: wait until no pod of a Job runs on the node."""
+
+    params = AwaitJobsParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    def probe(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> Facts:
+        return {"unschedulable": reader.node(step.node).unschedulable, "jobs": self._read_jobs(reader, step)}
+
+    def decide(self, facts: Facts, step: Step[AwaitJobsParams], previous: Previous) -> Decision:
+        """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
+        if not facts["jobs"]:
+            return Done("no Jobs are running")
+        jobs = facts["jobs"]
+        what = f"{count(len(jobs), 'Job')} to finish within {elapsed(step.timeout_s or 0)}: {names(jobs)}"
+        if not facts["unschedulable"]:
+            remedy = f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}"
+            why = f"{step.node} is not cordoned, so new Jobs could start on it"
+            return Blocked(why, remedy, step.params.cordon, then=what)
+        return Needed(what, again=True)
+
+    def apply(self, writer: KubeWriter, step: Step[AwaitJobsParams], facts: Facts, run: StepContext) -> None:
+        jobs: list[str] = []
+
+        def check() -> str:
+            jobs[:] = self._read_jobs(writer, step)
+            return f"{count(len(jobs), 'Job')} to finish: {names(jobs)}" if jobs else ""
+
+        if poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now()):
+            late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
+            at_risk = accept_flag(AT_RISK, ",".join(job.partition(" ")[0] for job in jobs))
+            raise GoalNotReached(
+                "\n".join([f"{late}; no pod was evicted", *(f"  {job}" for job in jobs)]),
+                remedy="resume to wait that long again; the node stays cordoned\n"
+                "--wait-for-jobs 0 evicts the Jobs instead, and their work is lost",
+                with_flags=("--wait-for-jobs 0", at_risk),
+            )
+
+    def _read_jobs(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:
+        return describe_jobs(reader.pods_on(step.node, step.params.pod_selector).pods, self._clock.wall())

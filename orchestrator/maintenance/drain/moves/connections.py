@@ -1,0 +1,86 @@
+"""Take a pod out of its Services before its eviction, so that a pod that exits immediately loses no requests.
+
+The control plane lists the pods of each Service in EndpointSlices, which can take seconds on a busy cluster. Each node
+follows them on its own, and there is no way to ask when it has. So a pause follows.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from orchestrator.errors import ApiForbidden
+from orchestrator.maintenance.drain.moves.queue import SPREAD_S
+from orchestrator.maintenance.eviction.moved_pods import AWAY, HASH_LABEL
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from orchestrator.engine.clock import Clock
+    from orchestrator.kube.model import MoveRecord, Pod
+    from orchestrator.kube.protocols import KubeReader, KubeWriter
+    from orchestrator.maintenance.eviction.handling import Handling
+
+#: From the moment at which a pod has left its Services until it is evicted: its last connections arrive, and requests
+#: that have begun get their answers. Overloaded nodes have kept sending connections for another 2 s.
+QUIET_S = 3.0
+#: The same for clients that find pods by DNS. Source: kubeadm's Corefile, `ttl 30`.
+DNS_S = 30.0
+#: The shortest pause. Source: kube-proxy's `minSyncPeriod` is 1 s by default.
+LEAST_QUIET_S = 1.2
+#: The polling interval for EndpointSlices, and how long to poll before the drain continues anyway.
+POLL_S = 0.1
+PATIENCE_S = 10.0
+
+
+def quiet_s(handling: Handling, rounds: int = 1) -> float:
+    """Return how long a pod serves after it has left its Services. Several rounds take about as long as one."""
+    if handling.headless:
+        return max(LEAST_QUIET_S, DNS_S / rounds)
+    return QUIET_S if rounds == 1 else LEAST_QUIET_S
+
+
+def leave(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str], others: Iterable[Pod]) -> bool:
+    """Change the `labels` by which Services select `pod`. Return False if the pod is gone.
+
+    One of the `others` is annotated, which makes their PDB count its pods again.
+    """
+    changes = {HASH_LABEL: None, **dict.fromkeys(labels, AWAY)}
+    if writer.relabel(pod, changes, replace(record, labels={**record.labels, **labels})) is None:
+        return False
+    any(writer.note_replacement(other, pod) for other in others)
+    return True
+
+
+def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str]) -> None:
+    """Give `pod` the labels of its Services back, so that it shuts down as the pod that it was.
+
+    This directly follows the eviction. In the opposite order, the pod would be a ready endpoint again for a moment, and
+    kube-proxy would send it connections for up to a second after it has stopped.
+    """
+    writer.relabel(pod, labels, record)
+
+
+def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until: float) -> None:
+    """Wait until these ready pods of a namespace get connections, but not beyond `until`."""
+    if _await(reader, pods[0].namespace, lambda uids: all(pod.uid in uids for pod in pods), clock, until):
+        clock.sleep(max(0.0, min(SPREAD_S, until - clock.now())))
+
+
+def await_disconnected(reader: KubeReader, pod: Pod, clock: Clock) -> None:
+    """Wait until no EndpointSlice lists the pod."""
+    _await(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + PATIENCE_S)
+
+
+def _await(
+    reader: KubeReader, namespace: str, reached: Callable[[frozenset[str]], bool], clock: Clock, until: float
+) -> bool:
+    """Return whether there was something to wait for. A user who may not read EndpointSlices has only the pauses."""
+    ends_at, waited = min(until, clock.now() + PATIENCE_S), False
+    try:
+        while not reached(reader.connected_pods(namespace)) and clock.now() < ends_at:
+            waited = True
+            clock.sleep(POLL_S)
+    except ApiForbidden:
+        return False
+    return waited

@@ -1,0 +1,88 @@
+"""Determine why the replacement of a moving pod is late, how long to wait for it, and what to do then. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING
+
+from orchestrator.kube.admission import Refusal, RefusedBy
+
+if TYPE_CHECKING:
+    from orchestrator.kube.model import Pod
+    from orchestrator.maintenance.eviction.handling import Handling
+
+#: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
+_NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
+_CANNOT_START = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
+#: A container that crashes is `Running` for a moment between its back-offs. After this many restarts, that counts too.
+_CRASH_LOOP = 2
+#: A running pod gets this multiple of the last startup time to become ready, and at least this many seconds.
+_SLOWER_START, _LEAST_START_S = 3, 10.0
+
+
+class Delay(IntEnum):
+    """Why a replacement is not ready, the most hopeful first."""
+
+    STARTING = auto()
+    NOT_READY = auto()  # it runs, but its readiness probe fails
+    NO_NODE = auto()
+    CRASHES = auto()
+    CANNOT_START = auto()
+    NO_IMAGE = auto()
+    MISSING = auto()  # the ReplicaSet has not created it, and has not said why
+    QUOTA = auto()
+    WEBHOOK_DOWN = auto()
+    NOT_ADMITTED = auto()
+
+
+#: The delays that an eviction does not fix, so that the drain keeps the working pod.
+FAILURES = {
+    Delay.CRASHES: "its replacement is crashing, possibly because of a lock that the old pod holds",
+    Delay.CANNOT_START: "its replacement cannot start",
+    Delay.NO_IMAGE: "its replacement cannot pull its image",
+    Delay.WEBHOOK_DOWN: "its replacement cannot be created",
+    Delay.NOT_ADMITTED: "its replacement is rejected by admission control",
+}
+#: How long a delay may last. The kubelet repeats a pull or a start after 10, 20 and 40 s. A crash gets more time,
+#: because its cause may be a database that is leaving the same node.
+_PATIENCE_S = {
+    Delay.NO_NODE: 15.0,
+    Delay.CRASHES: 60.0,
+    Delay.CANNOT_START: 30.0,
+    Delay.NO_IMAGE: 30.0,
+    Delay.MISSING: 15.0,
+    Delay.QUOTA: 15.0,
+    Delay.NOT_ADMITTED: 10.0,
+}
+_REFUSALS = {RefusedBy.QUOTA: Delay.QUOTA, RefusedBy.OUTAGE: Delay.WEBHOOK_DOWN}
+
+
+def delay_of_pod(pod: Pod) -> Delay:
+    """Return why a pod is not ready."""
+    if not pod.node:
+        return Delay.NO_NODE
+    if pod.waiting_reason in _NO_IMAGE:
+        return Delay.NO_IMAGE
+    if pod.waiting_reason in _CANNOT_START:
+        return Delay.CANNOT_START
+    if pod.waiting_reason == "CrashLoopBackOff" or pod.restarts >= _CRASH_LOOP:
+        return Delay.CRASHES
+    # While a kubelet pulls images, mounts volumes or runs init containers, it gives a reason.
+    return Delay.STARTING if pod.phase == "Pending" and pod.waiting_reason else Delay.NOT_READY
+
+
+def delay_of(new: Iterable[Pod], refusal: Refusal | None) -> Delay:
+    """Return why a workload waits: its most hopeful new pod counts, since a bad rollout may add failing ones."""
+    missing = _REFUSALS.get(refusal.by, Delay.NOT_ADMITTED) if refusal else Delay.MISSING
+    return min(map(delay_of_pod, new), default=missing)
+
+
+def patience_s(delay: Delay, handling: Handling, *, may_stop_first: bool) -> float:
+    """Return how long the delay may last. `may_stop_first`: a rollout would stop all old pods first."""
+    if delay is Delay.NO_NODE and handling.autoscaled:
+        return math.inf
+    if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
+        return max(_LEAST_START_S, _SLOWER_START * (handling.start_s or 0.0))
+    return _PATIENCE_S.get(delay, math.inf)

@@ -1,0 +1,69 @@
+"""Clean up unfinished moves, so that no pod is left without a controller."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from orchestrator.kube.causes import pods_in
+from orchestrator.kube.protocols import Evicted
+from orchestrator.maintenance.drain.moves import connections
+from orchestrator.maintenance.drain.moves.queue import MoveQueue
+from orchestrator.maintenance.eviction.moved_pods import record_of_move
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from orchestrator.engine.runner import StepContext
+    from orchestrator.kube.model import Pod
+    from orchestrator.kube.protocols import KubeReader, KubeWriter
+    from orchestrator.maintenance.eviction.handling import Handling
+
+#: The timeout of one request.
+TIMEOUT_S = 30.0
+
+
+def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
+    """Return the pods on `node` that left their ReplicaSets, and are not terminating."""
+    return tuple(p for p in reader.pods_on(node).pods if p.move and p.deleting_since is None and not p.finished)
+
+
+def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], run: StepContext) -> set[str]:
+    """Give the pods of `node` back to their ReplicaSets. Evict those whose new pods serve, if their PDBs allow it.
+
+    `handlings` is by the key of the pod. Return the keys of the evicted pods.
+
+    Source: `pkg/controller/controller_ref_manager.go`: a ReplicaSet takes a pod without a controller back if the labels
+    match. `pkg/controller/controller_utils.go`, ActivePodsWithRanks: of too many pods, it deletes those that are not
+    ready first. If all are ready, the one that it deletes would lose requests.
+    """
+    pods = moving_pods(writer, node)
+    known = [(pod, handling) for pod in pods if (handling := handlings.get(pod.key)) and handling.deployment]
+    others = [pod for namespace in {pod.namespace for pod, _ in known} for pod in pods_in(writer, namespace)]
+    moves = MoveQueue(known, others, most=0, patience_s=0.0, ends_at=0.0, now=0.0, turns={})
+    replaced = {pod.uid for pod in moves.replaced(math.inf)}
+    evicted = set()
+    for pod in pods:
+        run.guard()
+        may_go = pod.uid in replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
+        if may_go and _evict(writer, pod, handlings[pod.key], moves.ready(pod), run):
+            evicted.add(pod.key)
+        elif pod.move:
+            writer.relabel(pod, pod.move.labels, None)
+    return evicted
+
+
+def _evict(writer: KubeWriter, pod: Pod, handling: Handling, others: Sequence[Pod], run: StepContext) -> bool:
+    """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
+    labels, record = handling.service_labels, record_of_move(pod, 0, run.run, run.clock.wall())
+    if labels:
+        if not connections.leave(writer, pod, record, labels, others):
+            return True
+        connections.await_disconnected(writer, pod, run.clock)
+    # Also for the disruption controller, which has to count before the next pod goes.
+    run.clock.sleep(connections.quiet_s(handling) if labels else connections.LEAST_QUIET_S)
+    run.guard()
+    evicted = writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
+    if labels:
+        connections.restore(writer, pod, record, labels)
+    return evicted

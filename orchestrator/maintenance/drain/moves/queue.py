@@ -1,0 +1,348 @@
+"""The moves of one node: which pod leaves its ReplicaSet next, and which may be evicted now. Pure.
+
+`drain.moves.mover` reports events and the time to the queue, and sends the requests. A pod that only leaves its
+Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment never has more pods than its `maxSurge`
+allows.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay, delay_of, patience_s
+from orchestrator.maintenance.eviction.moved_pods import deployment_of, replica_set_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, MutableMapping
+
+    from orchestrator.kube.admission import Refusal
+    from orchestrator.kube.model import Deployment, Pod, PodChange
+    from orchestrator.maintenance.eviction.handling import Handling
+
+#: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
+SPREAD_S = 1.0
+
+WorkloadKey = tuple[str, str]  # the namespace and the name of a Deployment
+
+
+class MoveState(StrEnum):
+    """The progress of one pod."""
+
+    WAITING = "waiting"  # in its ReplicaSet
+    ASKED = "asked"  # the request to leave its ReplicaSet is in progress
+    REPLACING = "replacing"  # serves until a new pod does
+    GOING = "going"  # may leave its Services, and be evicted
+    OVER = "over"  # terminating, or left to an ordinary eviction
+
+
+_UNDER_WAY = (MoveState.ASKED, MoveState.REPLACING, MoveState.GOING)
+
+
+@dataclass(slots=True, eq=False)
+class _Move:
+    pod: Pod
+    handling: Handling
+    state: MoveState
+
+
+@dataclass(slots=True, eq=False)
+class _Workload:
+    """The pods of one Deployment."""
+
+    deployment: Deployment
+    moves: dict[str, _Move] = field(default_factory=dict)  # by UID
+    pods: dict[str, Pod] = field(default_factory=dict)  # the pods of its ReplicaSets, by UID
+    ready_at: dict[str, float] = field(default_factory=dict)  # UID -> when one of these was first seen ready
+    unready_before: frozenset[str] = frozenset()  # these are not replacements
+    serving: int = 0  # how many pods served when the moves began
+    progress_at: float = -math.inf
+    refusal: Refusal | None = None  # why its ReplicaSet cannot create pods
+    delay: Delay = Delay.STARTING
+    delayed_since: float = -math.inf
+
+    @property
+    def key(self) -> WorkloadKey:
+        return self.deployment.namespace, self.deployment.name
+
+    @property
+    def surge(self) -> int:
+        """How many pods may be out of their ReplicaSets. Pods beyond `replicas` belong to a rollout, and count."""
+        return max(1, self.deployment.max_surge - max(0, self.deployment.pods - self.deployment.replicas))
+
+    @property
+    def settle_s(self) -> float:
+        """How long a new pod has to be ready before it counts."""
+        return max(SPREAD_S, self.deployment.min_ready_s)
+
+    @property
+    def starting(self) -> tuple[Pod, ...]:
+        """The replacements that are not ready."""
+        return tuple(pod for uid, pod in self.pods.items() if not pod.ready and uid not in self.unready_before)
+
+    def having(self, *states: MoveState) -> list[_Move]:
+        return [move for move in self.moves.values() if move.state in states]
+
+    def spare(self, now: float) -> int:
+        """Return how many moving pods have a replacement that gets connections from every node."""
+        settled = sum(now - at >= self.settle_s for at in self.ready_at.values())
+        return settled + len(self.having(MoveState.ASKED, MoveState.REPLACING)) - self.serving
+
+    def see(self, pod: Pod, now: float, *, gone: bool = False) -> None:
+        """Record the state of one of its pods."""
+        move = self.moves.get(pod.uid)
+        released = pod.move is not None or (move is not None and move.state in _UNDER_WAY)
+        if gone or released or pod.finished or pod.deleting_since is not None:
+            self.pods.pop(pod.uid, None)
+            self.ready_at.pop(pod.uid, None)
+            return
+        self.pods[pod.uid] = pod
+        if not pod.ready:
+            self.ready_at.pop(pod.uid, None)
+        elif pod.uid not in self.ready_at:
+            self.ready_at[pod.uid], self.progress_at = now, max(now, self.progress_at)
+
+    def diagnose(self, now: float) -> None:
+        """Find out why the replacements are late, and since when."""
+        delay = Delay.STARTING if self.spare(math.inf) > 0 else delay_of(self.starting, self.refusal)
+        if delay is not self.delay:
+            self.delay, self.delayed_since = delay, now
+
+
+@dataclass(frozen=True, slots=True)
+class Overdue:
+    """A Deployment whose moves have ended, because its replacements do not become ready."""
+
+    deployment: Deployment
+    pods: tuple[Pod, ...]  # the old pods
+    delay: Delay
+    new: tuple[Pod, ...]  # the replacements that are not ready
+    refusal: Refusal | None  # why there are none
+    keep: bool  # the old pods must not be evicted
+
+
+class MoveQueue:
+    """The moves of one node. `now` is always on the same clock."""
+
+    def __init__(
+        self,
+        pods: Iterable[tuple[Pod, Handling]],  # the pods whose labels change
+        others: Iterable[Pod],  # all pods of their namespaces
+        *,
+        most: int,  # how many pods may start concurrently, of all Deployments together
+        patience_s: float,  # how long a Deployment waits for its next replacement at most
+        ends_at: float,  # when all stop waiting, to leave time for the evictions
+        fails_at: float = math.inf,  # the same for pods that would be kept, and so need no such time
+        now: float,
+        turns: MutableMapping[WorkloadKey, object],  # shared by concurrent drains: which one works on a Deployment
+    ) -> None:
+        self._most = most
+        self._patience_s = patience_s
+        self._ends_at = ends_at
+        self._fails_at = fails_at
+        self._turns = turns
+        self._by_uid: dict[str, _Workload] = {}  # a pod that was given back may not show its Deployment for a moment
+        self._workloads: dict[WorkloadKey, _Workload] = {}
+        for pod, handling in pods:
+            assert handling.deployment is not None  # noqa: S101  no other pod has its labels changed
+            workload = self._workloads.setdefault(_key(pod), _Workload(handling.deployment))
+            self._by_uid[pod.uid] = workload
+            workload.moves[pod.uid] = _Move(pod, handling, MoveState.REPLACING if pod.move else MoveState.WAITING)
+        members = defaultdict(list)
+        for pod in others:
+            members[_key(pod)].append(pod)
+        for key, workload in self._workloads.items():
+            for pod in members[key]:
+                workload.see(pod, -math.inf)
+            # An earlier run has recorded how many pods served.
+            workload.serving = max((m.pod.move.serving for m in workload.moves.values() if m.pod.move), default=0)
+            workload.progress_at = workload.delayed_since = now
+            workload.diagnose(now)
+
+    # ---- what to do now ----------------------------------------------------------------------------------------------
+
+    def next_moves(self, now: float) -> Iterator[Pod]:
+        """Yield the pods that leave their ReplicaSets now."""
+        room = self._most - sum(len(w.having(MoveState.ASKED, MoveState.REPLACING)) for w in self._workloads.values())
+        for workload in self._workloads.values():
+            waiting = [move for move in workload.having(MoveState.WAITING) if move.handling.moves_first]
+            in_time = [move for move in waiting if now < self._ends_at or move.handling.required]
+            for move in self._take_turns(workload, in_time[: max(0, room)]):
+                room -= 1
+                move.state = MoveState.ASKED
+                workload.see(move.pod, now)
+                yield move.pod
+
+    def replaced(self, now: float) -> Iterator[Pod]:
+        """Yield the moving pods that may be evicted, because as many others serve as before."""
+        for workload in self._workloads.values():
+            for move in workload.having(MoveState.REPLACING)[: max(0, workload.spare(now))]:
+                move.state = MoveState.GOING
+                workload.diagnose(now)
+                yield move.pod
+
+    def next_leavers(self, now: float) -> Iterator[Pod]:
+        """Yield the pods that need no replacement first, and whose turn it is to leave their Services."""
+        for workload in self._workloads.values():
+            waiting = [move for move in workload.having(MoveState.WAITING) if not move.handling.moves_first]
+            for move in self._take_turns(workload, waiting):
+                move.state = MoveState.GOING
+                workload.see(move.pod, now)
+                yield move.pod
+
+    def _take_turns(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
+        """Return those that fit into `maxSurge`. None do while the drain of another node works on the Deployment."""
+        under_way = workload.having(*_UNDER_WAY)
+        due = waiting[: max(0, workload.surge - len(under_way))]
+        if not due or self._turns.setdefault(workload.key, self) is not self:
+            return []
+        if not under_way:
+            workload.serving = len(workload.ready_at)
+            workload.unready_before = frozenset(uid for uid, pod in workload.pods.items() if not pod.ready)
+        return due
+
+    def overdue(self, now: float) -> Iterator[Overdue]:
+        """Yield the Deployments that have waited too long for their replacements."""
+        for workload in self._workloads.values():
+            if now >= self._gives_up_at(workload):
+                handling = workload.having(MoveState.REPLACING)[0].handling
+                keep = handling.required or (workload.delay in FAILURES and not handling.despite)
+                pods = self._end(workload, MoveState.WAITING, MoveState.REPLACING)
+                yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
+
+    def out_of_time(self, now: float) -> Iterator[Pod]:
+        """Yield the pods whose turn has not come in time. They are evicted as usual."""
+        for workload in self._workloads.values() if now >= self._ends_at else ():
+            for move in workload.having(MoveState.WAITING):
+                if not move.handling.required:
+                    move.state = MoveState.OVER
+                    yield move.pod
+
+    def next_at(self, now: float) -> float | None:
+        """Return when something is due without any further event; None if nothing is waited for."""
+        times = []
+        for workload in self._workloads.values():
+            if workload.having(MoveState.REPLACING):
+                times += [at + workload.settle_s for at in workload.ready_at.values()]
+                times.append(max(self._gives_up_at(workload), math.nextafter(now, math.inf)))
+            if workload.having(MoveState.WAITING):
+                times.append(self._ends_at)
+        return min((at for at in times if now < at < math.inf), default=None)
+
+    def _gives_up_at(self, workload: _Workload) -> float:
+        """Return when a Deployment stops waiting for its next replacement."""
+        replacing = workload.having(MoveState.REPLACING)
+        if not replacing:
+            return math.inf
+        handling, may_stop_first = replacing[0].handling, workload.deployment.max_unavailable >= workload.serving
+        by_cause = workload.delayed_since + patience_s(workload.delay, handling, may_stop_first=may_stop_first)
+        if handling.required:
+            return by_cause if workload.delay in FAILURES else math.inf
+        latest = self._fails_at if workload.delay in FAILURES and not handling.despite else self._ends_at
+        return min(by_cause, workload.progress_at + (self._patience_s or math.inf), latest)
+
+    # ---- what has happened -------------------------------------------------------------------------------------------
+
+    def left_replica_set(self, pod: Pod, now: float) -> None:
+        """Record that `pod` has left its ReplicaSet."""
+        workload = self._by_uid[pod.uid]
+        move = workload.moves[pod.uid]
+        if move.state is MoveState.ASKED:
+            move.pod, move.state = pod, MoveState.REPLACING
+            workload.progress_at = workload.delayed_since = now
+            workload.diagnose(now)
+
+    def finish(self, pod: Pod, now: float) -> None:
+        """Record that `pod` is terminating, so that the next pod of its Deployment may begin.
+
+        Source: `pkg/controller/controller_utils.go`, FilterActivePods: a Deployment does not count terminating pods.
+        """
+        workload = self._by_uid[pod.uid]
+        workload.moves[pod.uid].state = MoveState.OVER
+        self._yield_turn(workload)
+        for other in self._workloads.values():
+            if other.delay is Delay.QUOTA and other.deployment.namespace == pod.namespace:
+                other.delayed_since = now  # the quota will have room again
+
+    def abandon(self, refused: Pod) -> tuple[Pod, ...]:
+        """Record that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
+        workload = self._by_uid[refused.uid]
+        workload.moves[refused.uid].state = MoveState.OVER
+        workload.see(refused, -math.inf)
+        return self._end(workload, MoveState.WAITING)
+
+    def pod_changed(self, change: PodChange, now: float) -> bool:
+        """Record a change of any pod. Return True if one of this queue's pods does not serve any more."""
+        pod = change.pod
+        workload = self._by_uid.get(pod.uid) or self._workloads.get(_key(pod))
+        if workload is None:
+            return False
+        ends = change.gone or pod.finished or pod.deleting_since is not None
+        # A pod that is only unready may recover, which matters if its replacement does not.
+        stopped = pod.uid in workload.moves and (ends or not (pod.ready or workload.delay in FAILURES))
+        if stopped:
+            self.finish(pod, now)
+        workload.see(pod, now, gone=change.gone)
+        workload.diagnose(now)
+        return stopped
+
+    def deployment_read(
+        self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None, now: float
+    ) -> tuple[Pod, ...]:
+        """Record the Deployment as it is now. Return the pods that stop moving, because it allows no extra pod."""
+        workload = self._workloads[key]
+        if deployment is None or deployment.max_surge < 1:
+            return self._end(workload, MoveState.WAITING, MoveState.REPLACING)
+        workload.deployment, workload.refusal = deployment, refusal
+        workload.serving = min(workload.serving, deployment.replicas)
+        workload.diagnose(now)
+        return ()
+
+    def close(self) -> None:
+        """Let the drains of other nodes work on all Deployments of this one."""
+        for workload in self._workloads.values():
+            self._end(workload, *_UNDER_WAY)
+
+    def _end(self, workload: _Workload, *states: MoveState) -> tuple[Pod, ...]:
+        ended = workload.having(*states)
+        for move in ended:
+            move.state = MoveState.OVER
+        self._yield_turn(workload)
+        return tuple(move.pod for move in ended)
+
+    def _yield_turn(self, workload: _Workload) -> None:
+        if not workload.having(*_UNDER_WAY) and self._turns.get(workload.key) is self:
+            del self._turns[workload.key]
+
+    # ---- questions ---------------------------------------------------------------------------------------------------
+
+    def replacing(self) -> Iterator[tuple[WorkloadKey, str]]:
+        """Yield the Deployments that wait for a replacement, each with its ReplicaSet if that has not created one."""
+        for key, workload in self._workloads.items():
+            for move in workload.having(MoveState.REPLACING)[:1]:
+                yield key, replica_set_of(move.pod) if workload.delay >= Delay.MISSING else ""
+
+    def serving(self, pod: Pod) -> int:
+        """Return how many pods of the Deployment served when its moves began."""
+        return self._by_uid[pod.uid].serving
+
+    def rounds(self, pod: Pod) -> int:
+        """Return in how many rounds `maxSurge` lets the Deployment's pods leave the node."""
+        workload = self._by_uid[pod.uid]
+        return math.ceil(len(workload.moves) / workload.surge)
+
+    def ready(self, pod: Pod) -> tuple[Pod, ...]:
+        """Return the ready pods of the Deployment that stay."""
+        workload = self._by_uid[pod.uid]
+        return tuple(workload.pods[uid] for uid in workload.ready_at if uid not in workload.moves)
+
+    def starting(self) -> tuple[Pod, ...]:
+        """Return the replacements that moving pods wait for."""
+        return tuple(pod for w in self._workloads.values() if w.having(MoveState.REPLACING) for pod in w.starting)
+
+
+def _key(pod: Pod) -> WorkloadKey:
+    return pod.namespace, deployment_of(pod)

@@ -1,0 +1,136 @@
+"""Check the result of a drain: report the workloads that have fewer ready pods or fewer zones than before."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from orchestrator.errors import ApiError
+from orchestrator.kube.causes import find_causes, pods_in
+from orchestrator.kube.model import Pod
+from orchestrator.kube.scheduling import ZONE
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
+from orchestrator.maintenance.eviction.moved_pods import serves
+from orchestrator.maintenance.forecast.lookup import application
+from orchestrator.output.text import count
+from orchestrator.text import shorten
+
+if TYPE_CHECKING:
+    from orchestrator.engine.runner import StepContext
+    from orchestrator.kube.protocols import KubeReader
+    from orchestrator.maintenance.forecast.facts import ClusterFacts
+
+#: The scheduler decides on a new pod within this time. A StatefulSet creates its pod when the old one is gone.
+SCHEDULED_S = 2.0
+PAUSE_S = 0.25
+#: The longest message of Kubernetes in a line.
+SENTENCE = 76
+
+#: Nothing replaces a bare pod, and a Job starts its next pod after a back-off. The forecast reports both.
+_NOT_REPLACED = frozenset({"Pod", "Job"})
+
+_ByWorkload = Mapping[ApplicationKey, Sequence[Pod]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    """The pods of a workload: the ready ones before the drain, and all that are not terminating now."""
+
+    name: str
+    evicted: Pod
+    before: Sequence[Pod]
+    after: Sequence[Pod]
+
+    @property
+    def ready(self) -> int:
+        return sum(pod.ready for pod in self.after)
+
+    @property
+    def stuck(self) -> list[Pod]:
+        """The pods that have no node or cannot start."""
+        unready = (pod for pod in self.after if not pod.ready)
+        return [pod for pod in unready if delay_of_pod(pod) in FAILURES or (not pod.node and pod.waiting_reason)]
+
+    @property
+    def undecided(self) -> bool:
+        """Whether it has no ready pod, and it is too early to tell whether one will start."""
+        placed = any(pod.node for pod in self.after)
+        return not placed and not (self.after and len(self.stuck) == len(self.after))
+
+
+def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
+    """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
+    owned = {application(pod): pod for pod in evicted if not pod.finished}
+    gone = {key: pod for key, pod in owned.items() if key.kind not in _NOT_REPLACED}
+    try:
+        workloads = _read(reader, gone, _by_workload(filter(serves, before.pods), gone), run)
+    except ApiError:  # this report must not change the result of the drain
+        return
+    zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
+    starting = []
+    for each in workloads:
+        if each.before and not each.ready and (each.undecided or len(each.stuck) == len(each.after)):
+            run.emit("drain.stopped", level="warning", why=f"{each.name} is down: {_why(reader, each, each.after)}")
+        elif each.ready < len(each.before) and each.stuck:
+            why = f"{each.name} has {each.ready} of {len(each.before)} pods Ready: {_why(reader, each, each.stuck)}"
+            run.emit("drain.reduced", level="warning", workload=each.name, why=why)
+        elif each.ready < len(each.before):
+            starting.append({"workload": each.name, "ready": each.ready, "before": len(each.before)})
+        if lost := _lost_zones(each, zones):
+            run.emit("drain.reduced", level="warning", workload=each.name, why=lost)
+    if starting:
+        run.emit("drain.starting", workloads=starting)
+
+
+def _read(
+    reader: KubeReader, gone: Mapping[ApplicationKey, Pod], before: _ByWorkload, run: StepContext
+) -> list[_Result]:
+    """Read the workloads. Those without any pod on a node get a moment to create and schedule one."""
+    found: dict[ApplicationKey, _Result] = {}
+    unread, end = set(gone), run.clock.now() + SCHEDULED_S
+    while unread:
+        pods = (pod for namespace in sorted({key.namespace for key in unread}) for pod in pods_in(reader, namespace))
+        after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), unread)
+        for key in unread:
+            found[key] = _Result(f"{key.namespace}/{key.name}", gone[key], before[key], after[key])
+        unread = {key for key in unread if found[key].undecided}
+        if not unread or run.clock.now() >= end or run.stopping():
+            break
+        run.clock.sleep(PAUSE_S)
+    return [found[key] for key in sorted(found)]
+
+
+def _by_workload(pods: Iterable[Pod], wanted: Iterable[ApplicationKey]) -> _ByWorkload:
+    namespaces, found = {key.namespace for key in wanted}, defaultdict(list)
+    for pod in pods:
+        if pod.namespace in namespaces:
+            found[application(pod)].append(pod)
+    return found
+
+
+def _why(reader: KubeReader, workload: _Result, stuck: Sequence[Pod]) -> str:
+    """Describe why the pods do not become ready, or why there are none."""
+    if not stuck:
+        what = "it has no pods"
+    elif placed := [pod for pod in stuck if pod.node]:
+        what = f"{count(len(placed), 'pod')} cannot start ({placed[0].waiting_reason or 'crashing'})"
+    else:
+        what = f"{count(len(stuck), 'pod')} cannot be scheduled"
+    causes = find_causes(reader, stuck, [workload.evicted])
+    return f"{what}: {shorten(causes[0].says, SENTENCE)}" if causes else what
+
+
+def _lost_zones(workload: _Result, zones: Mapping[str, str]) -> str:
+    """Report that the workload runs in fewer zones; "" if it does not, or if that depends on pods without a node."""
+    placed = [pod for pod in workload.after if pod.node]
+    if not all(pod.node in zones for pod in placed):  # a new node may be in any zone
+        return ""
+    before, after = ({zones[pod.node] for pod in pods if pod.node in zones} for pods in (workload.before, placed))
+    settled = len(placed) >= len(workload.before) or workload.stuck
+    if not after or not settled or len(after) >= len(before):
+        return ""
+    left = ", ".join(sorted(before - after))
+    return f"{workload.name} runs in {count(len(after), 'zone')} instead of {len(before)}: it has no pod in {left}"

@@ -1,0 +1,111 @@
+"""Plans for cordon, uncordon and drain, and for undoing them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import msgspec
+
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.drain.eviction_requests import WithdrawRequestsParams
+from orchestrator.maintenance.drain.jobs import AwaitJobsParams
+from orchestrator.maintenance.drain.moves.steps import EndMovesParams
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreSchedulingParams, UncordonParams
+from orchestrator.maintenance.eviction.params import DrainParams
+
+#: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
+PATCH_TIMEOUT_S = 60.0
+#: For the pods of one node.
+END_MOVES_TIMEOUT_S = 300.0
+
+
+def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
+    """Cordon all nodes together."""
+    names = tuple(nodes)
+    build = PlanBuilder()
+    _cordon(build, names, CordonParams(owner=owner, reason=reason))
+    return build.plan("cordon", _title("cordon", names))
+
+
+def uncordon(nodes: Iterable[str], *, owner: str, force_owner: bool, moving: Iterable[str] = ()) -> Plan:
+    """Uncordon all nodes together. Then clean up the moves that a killed drain left on the `moving` nodes."""
+    names = tuple(nodes)
+    params = UncordonParams(owner=owner, force_owner=force_owner)
+    build = PlanBuilder()
+    build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in names))
+    _end_moves(build, moving)
+    return build.plan("uncordon", _title("uncordon", names))
+
+
+def drain(
+    nodes: Iterable[str],
+    *,
+    owner: str,
+    reason: str,
+    flags: DrainParams,
+    timeout_s: float | None,
+    waves: Iterable[Iterable[str]] = (),
+) -> Plan:
+    """Cordon all nodes first, so that no pod moves to one that is drained next. Then drain them.
+
+    `waves` lists the nodes that are drained together; by default one after another.
+    """
+    names = tuple(nodes)
+    build = PlanBuilder()
+    cordons = _cordon(build, names, CordonParams(owner=owner, reason=reason))
+
+    def lane(name: str) -> Iterator[Step[Any]]:
+        yield from wait_for_jobs(build, name, flags)
+        yield build.step(name, msgspec.structs.replace(flags, cordon=cordons[name]), timeout_s)
+
+    for wave in waves or ((name,) for name in names):
+        build.wave(*map(lane, wave))
+    return build.plan("drain", _title("drain", names))
+
+
+def wait_for_jobs(build: PlanBuilder, node: str, flags: DrainParams) -> Iterator[Step[AwaitJobsParams]]:
+    """Let the Jobs on a cordoned node finish before its drain, if `flags` ask for that."""
+    if flags.wait_for_jobs_s:
+        params = AwaitJobsParams(cordon=build.latest(node, CordonParams), pod_selector=flags.pod_selector)
+        yield build.step(node, params, flags.wait_for_jobs_s)
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
+    build = PlanBuilder(of_run=run)
+    end_moves(build, plan, previous)
+    started = [step for step in plan.steps_of(CordonParams) if step.id in previous]
+    steps = (
+        build.step(
+            step.node, RestoreSchedulingParams(found_unschedulable=previous[step.id]["unschedulable"]), PATCH_TIMEOUT_S
+        )
+        for step in started
+    )
+    if started:
+        build.wave(*([step] for step in steps))
+    return build.plan("release", f"release {run}")
+
+
+def end_moves(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
+    """Add waves that end what the drains of `plan` began, if there were any: eviction requests, then moves."""
+    if asking := dict.fromkeys(s.node for s in plan.steps_of(DrainParams) if "requests" in previous.get(s.id, {})):
+        build.wave(*([build.step(node, WithdrawRequestsParams(), END_MOVES_TIMEOUT_S)] for node in asking))
+    relabeling = (s for s in plan.steps_of(DrainParams) if {"moves", "relabels"} & previous.get(s.id, {}).keys())
+    _end_moves(build, (step.node for step in relabeling))
+
+
+def _end_moves(build: PlanBuilder, found: Iterable[str]) -> None:
+    if nodes := dict.fromkeys(found):
+        build.wave(*([build.step(node, EndMovesParams(), END_MOVES_TIMEOUT_S)] for node in nodes))
+
+
+def _cordon(build: PlanBuilder, nodes: tuple[str, ...], params: CordonParams) -> dict[str, str]:
+    """Add a wave that cordons the nodes. Return node -> the step's id."""
+    steps = [build.step(name, params, PATCH_TIMEOUT_S) for name in nodes]
+    build.wave(*([step] for step in steps))
+    return {step.node: step.id for step in steps}
+
+
+def _title(verb: str, nodes: tuple[str, ...]) -> str:
+    return f"{verb} {nodes[0]}" if len(nodes) == 1 else f"{verb} {len(nodes)} nodes"

@@ -1,0 +1,275 @@
+"""The step that drains a node: decide about each pod, then evict. `drain.eviction_loop` has the loop."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import nullcontext
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from orchestrator import suggest
+from orchestrator.engine.parallel import Workers
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Plan, Previous, Step
+from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
+from orchestrator.kube.model import Pod
+from orchestrator.kube.protocols import BudgetExhausted, Evicted, EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
+from orchestrator.maintenance.drain.eviction_loop import NodeDrain, SharedState
+from orchestrator.maintenance.drain.eviction_requests import withdraw
+from orchestrator.maintenance.drain.expectations import expectations
+from orchestrator.maintenance.drain.moves.mover import MOVES
+from orchestrator.maintenance.drain.order import groups
+from orchestrator.maintenance.drain.outcome import report_outcome
+from orchestrator.maintenance.eviction.conditions import DrainConditions
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreSchedulingParams, UncordonParams
+from orchestrator.maintenance.eviction.filters import (
+    DAEMON_SET,
+    EMPTY_DIR,
+    NO_CONTROLLER,
+    PodAction,
+)
+from orchestrator.maintenance.eviction.handling import EVICTION
+from orchestrator.maintenance.eviction.judging import JudgedPods, judge_pods
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.eviction.placement import ignores_cordon
+from orchestrator.maintenance.forecast.survey import DrainSurvey, survey_node, survey_plan
+from orchestrator.output.text import count
+from orchestrator.text import names
+
+if TYPE_CHECKING:
+    from orchestrator.engine.clock import Clock
+    from orchestrator.engine.runner import StepContext
+
+#: What each of kubectl's flags does to the pods that block a drain, the harmless one first.
+_EFFECTS = {
+    DAEMON_SET.flag: "leaves DaemonSet pods running, which is safe",
+    EMPTY_DIR.flag: "permanently deletes the emptyDir data",
+    NO_CONTROLLER.flag: "permanently deletes the pods that have no controller",
+}
+
+
+def server_dry_run(
+    dry_run: KubeDryRun, steps: Iterable[Step[Any]], now: float, *, timeout_s: float
+) -> tuple[tuple[str, EvictionAnswer], ...]:
+    """Return the API server's answers to the evictions of these steps, by pod. A refused cordon is an error."""
+    answers: list[tuple[str, EvictionAnswer]] = []
+    for step in steps:
+        match step.params:
+            case CordonParams():
+                dry_run.would_cordon(dry_run.node(step.node))
+            case UncordonParams() | RestoreSchedulingParams():
+                dry_run.would_uncordon(dry_run.node(step.node))
+            case DrainParams() as params:
+                ask = dry_run.would_delete if params.disable_eviction else dry_run.would_evict
+                for verdict in judge_pods(dry_run, step.node, params, now).having(PodAction.EVICT):
+                    key = verdict.pod.key
+                    answer = ask(verdict.pod, grace_s=params.grace_period_s, timeout_s=timeout_s)
+                    if isinstance(answer, BudgetExhausted):
+                        handlings = survey_node(dry_run, step.node, params, now).handlings_on(step.node)
+                        if handlings.get(key, EVICTION).moves_first:  # its replacement will open the PDB
+                            answer = Evicted()
+                    answers.append((key, answer))
+            case _:
+                pass
+    return tuple(answers)
+
+
+class Drain:
+    """`node.drain`: evict the pods of a node."""
+
+    params = DrainParams
+
+    def __init__(self, make_workers: Callable[[int], Workers], clock: Clock) -> None:
+        self._make_workers = make_workers
+        self._clock = clock
+        self._shared = SharedState()
+        self._warned: set[str] = set()  # the refusals of moves that have been reported
+        self._conditions = DrainConditions()
+
+    def probe(self, reader: KubeReader, step: Step[DrainParams]) -> Facts:
+        return self._probe(reader, step, lambda: survey_node(reader, step.node, step.params, self._clock.wall()))
+
+    def probe_in_plan(self, reader: KubeReader, step: Step[DrainParams], plan: Plan) -> Facts:
+        """Probe with the forecast of the whole plan, which knows about the other nodes."""
+        return self._probe(reader, step, lambda: survey_plan(reader, plan, self._clock.wall()))
+
+    def _probe(self, reader: KubeReader, step: Step[DrainParams], read_survey: Callable[[], DrainSurvey]) -> Facts:
+        judged = judge_pods(reader, step.node, step.params, self._clock.wall())
+        refused = judged.having(PodAction.REFUSE)
+        going = [v.pod for v in judged.having(PodAction.EVICT)]
+        returning = {p.uid: p.key for p in going if ignores_cordon(p)}
+        node = reader.node(step.node)
+        unset = step.params.node_conditions and self._conditions.missing(node)
+        requests, unasked = _read_requests(reader, step)
+        foreseen = expectations(reader, read_survey(), step.node, going) if going else {}
+        return {
+            "unschedulable": node.unschedulable,
+            "evict": [p.key for p in going],
+            "refused": {v.pod.key: [r.text for r in v.reasons] for v in refused if not v.waits},
+            "waits": {v.pod.key: [r.text for r in v.reasons] for v in refused if v.waits},
+            "flags": sorted({r.flag for v in refused for r in v.reasons if r.flag}),
+            "remedies": sorted({r.remedy for v in refused for r in v.reasons if r.remedy}),
+            "returning": returning,
+            "notes": [],
+            **foreseen,
+            "without": {
+                **({"its kubelet": "pods cannot terminate until it is back"} if going and node.lost else {}),
+                **foreseen.get("without", {}),
+                **({"EvictionRequests": unasked} if going and unasked else {}),
+            },
+            **({"conditions_missing": True} if unset else {}),
+            **({"pinned": pinned} if (pinned := [p.key for p in going if p.pinned]) else {}),
+            **(
+                {}
+                if requests is None
+                else {"requests": requests, "responders": sorted({name for p in going for name in p.responders})}
+            ),
+            **({"jobs": list(judged.jobs)} if judged.jobs else {}),
+            **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
+        }
+
+    def decide(self, facts: Facts, step: Step[DrainParams], previous: Previous) -> Decision:
+        """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
+        # Problems that somebody can fix at any time only block the start: a run that has started waits.
+        begun = step.params.cordon in previous
+        refused = {**facts["refused"], **({} if begun else facts["waits"])}
+        # Pods that finish before the drain need no flag, and no PDB blocks them.
+        ending = () if begun else facts.get("jobs", ())
+        if refused := {key: reasons for key, reasons in refused.items() if key not in ending}:
+            return _refusal(step.node, refused, facts)
+        if stay := facts.get("stay"):
+            flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
+            return _refusal(
+                step.node,
+                stay,
+                {"flags": (), "remedies": [f"to evict these pods without replacing them first, use {flag}"]},
+            )
+        back = returned(facts["returning"], previous.get(step.id))
+        left = len(facts["evict"]) + len(facts["waits"]) + len(facts["refused"]) - len(back)
+        lacks = [f"without {what}: {why}" for what, why in facts["without"].items()]
+        what = "; ".join(
+            [
+                f"{count(left, 'pod')} to evict",
+                *(_last(step.params.evict_last, facts["last"]) if left and "last" in facts else ()),
+                *(_asking(facts["responders"]) if left and "requests" in facts else ()),
+                *_moving(facts),
+                *_returning(facts, back),
+                *lacks,
+                *facts["notes"],
+            ]
+        )
+        if not facts["unschedulable"]:
+            return Blocked(
+                f"{step.node} is not cordoned, so evicted pods could return to it",
+                f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}",
+                until=step.params.cordon,
+                then=what,
+            )
+        unfinished = left or facts.get("conditions_missing") or facts.get("requests")
+        return Needed(what, again=True) if unfinished else Done(what)
+
+    def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
+        for what, why in facts["without"].items():
+            run.emit("drain.degraded", level="warning", what=what, why=why)
+        reports = step.params.node_conditions
+        with self._conditions.around_drain(writer, step.node, run) if reports else nullcontext():
+            for turn, selector in enumerate(("", *step.params.evict_last)):
+                judged = judge_pods(writer, step.node, step.params, run.clock.wall())
+                going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
+                back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.before)
+                pods, *later = groups((p for p in going if p.uid not in back), step.params.evict_last)[turn:]
+                if not pods:
+                    continue
+                if selector:
+                    run.emit("drain.group", selector=selector, pods=len(pods))
+                try:
+                    self._evict(writer, step, run, replace(judged, by_requests="requests" in facts), pods)
+                except (GoalNotReached, Refused) as err:
+                    if spared := [pod.key for group in later for pod in group]:
+                        err.add_note(f"not evicted yet because of --evict-last: {names(spared)}")
+                    raise
+            if "requests" in facts:
+                withdraw(writer, step.node, run)
+
+    def _evict(
+        self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, judged: JudgedPods, pods: tuple[Pod, ...]
+    ) -> None:
+        """Move or evict `pods`, wait until they are gone, and report what that has done to their workloads."""
+        surveyed = survey_node(writer, step.node, step.params, run.clock.wall())
+        handlings = surveyed.handlings_on(step.node)
+        obstacles = (handlings.get(pod.key, EVICTION).obstacle for pod in pods)
+        for why in sorted({each.why for each in obstacles if each and each.refused} - self._warned):
+            self._warned.add(why)
+            run.emit("drain.degraded", level="warning", what=MOVES, why=why)
+        try:
+            with self._make_workers(step.params.parallel) as workers:
+                NodeDrain(writer, step, run, workers, judged, pods, handlings, self._shared).run()
+        except (GoalNotReached, Refused):  # the other pods have still been evicted
+            report_outcome(writer, surveyed.facts, pods, run)
+            raise
+        report_outcome(writer, surveyed.facts, pods, run)
+
+
+def returned(returning: Mapping[str, str], before: Facts | None) -> Mapping[str, str]:
+    """Return those pods that ignore the cordon and were created after the drain began: they are not evicted again.
+
+    Args:
+        returning: UID -> key of the pods on the node that ignore its cordon.
+        before: The facts before the drain first evicted a pod; None if it has not begun.
+    """
+    known = returning if before is None else before.get("returning", {})
+    return {uid: key for uid, key in returning.items() if uid not in known}
+
+
+def _read_requests(reader: KubeReader, step: Step[DrainParams]) -> tuple[int | None, str]:
+    """Return how many eviction requests the node has; None if the drain makes none. Also say why it may not."""
+    if not step.params.eviction_requests or step.params.disable_eviction:
+        return None, ""
+    try:
+        requests = reader.eviction_requests(step.node)
+    except ApiForbidden as err:
+        return None, str(err)
+    return None if requests is None else len(requests), ""
+
+
+def _last(selectors: Iterable[str], sizes: Iterable[int]) -> list[str]:
+    """Describe the groups of pods that go after the others."""
+    parts = (f"{count(size, 'pod')} with {selector}" for selector, size in zip(selectors, sizes, strict=True))
+    return [f"evicted last: {', then '.join(parts)}"]
+
+
+def _asking(responders: list[str]) -> list[str]:
+    """Report that pods get eviction requests, and who is asked."""
+    return ["using EvictionRequests" + (f" (responders: {names(responders)})" if responders else "")]
+
+
+def _moving(facts: Facts) -> list[str]:
+    """Describe the pods that move first, and the workloads that have downtime because theirs cannot."""
+    parts = []
+    if moves := facts.get("moves", 0):
+        parts.append("replacements start first" + ("" if moves == len(facts["evict"]) else f" for {moves} of them"))
+    for name, why in sorted(facts.get("down", {}).items()):
+        parts.append(f"{name} is down until its new pod is Ready: {why}")
+    return parts
+
+
+def _returning(facts: Facts, back: Mapping[str, str]) -> list[str]:
+    """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
+    found: dict[str, list[str]] = defaultdict(list)
+    for uid, key in facts["returning"].items():
+        what = "back on this node" if uid in back else "may return to this node"
+        why = "of spec.nodeName" if key in facts.get("pinned", ()) else "of a toleration for the cordon"
+        found[f"{what}, because {why}"].append(key)
+    return [f"{text}: {names(keys)}" for text, keys in sorted(found.items())]
+
+
+def _refusal(node: str, refused: dict[str, list[str]], facts: Facts) -> Blocked:
+    """List the pods that block the drain of `node`, with all reasons, and what each flag would do to them."""
+    lines = [f"cannot drain {node}: {count(len(refused), 'pod')} {'blocks' if len(refused) == 1 else 'block'} it"]
+    lines += [f"  {key}: {'; '.join(reasons)}" for key, reasons in sorted(refused.items())]
+    flags = tuple(flag for flag in _EFFECTS if flag in facts["flags"])
+    hints = list(facts["remedies"])
+    if set(flags) - {DAEMON_SET.flag}:
+        hints.append(f"to keep the pods and only stop new ones: {suggest.orchestrator('cordon', node)}")
+    hints += [f"{flag} {_EFFECTS[flag]}" for flag in flags]
+    return Blocked("\n".join(lines), "\n".join(hints), with_flags=flags)

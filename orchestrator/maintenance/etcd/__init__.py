@@ -1,0 +1,1 @@
+"""etcd's members and hosts, and their quorum."""

@@ -1,0 +1,116 @@
+# Describe the member on this host: how it was started, where its data is, and its metrics.
+# With `moved` as $1, also report manifests that are missing from the kubelet's directory, and where they are. If a
+# component has exactly one such manifest, describe the host as if that manifest were in place.
+# Source: proc(5); etcd also reads flags from variables such as ETCD_NAME; the hostPath of `etcd-data` is the
+# directory mounted at --data-dir. kubeadm exposes etcd's metrics as plain HTTP on loopback.
+. ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh; . ./cluster/facts/places.sh; . ./maintenance/etcd/member.sh
+. ./cluster/facts/layout.sh; . ./cluster/facts/stray_manifests.sh; . ./maintenance/etcd/manifests.sh
+etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=$(server etcd-servers)
+is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }
+stopped_by_hand=
+report_absent() { stopped_by_hand=yes; head absent "$1"; moved_manifests "$1" | body; }
+# Only a kubeadm control plane node has this certificate.
+if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
+  if is_absent kube-apiserver; then
+    report_absent kube-apiserver
+    server_manifest=$(manifest_of kube-apiserver)
+    servers=$(sed -n 's/^ *- "\{0,1\}--etcd-servers=\([^" ]*\).*/\1/p' "$server_manifest" 2> /dev/null)
+  fi
+  if [ ! -f "$etcd_manifest" ] && [ -z "$service" ] && [ -f "$pki/etcd/server.crt" ] &&
+    echo "$servers" | loopback | grep -q -F //127.0.0.1; then
+    report_absent etcd
+    etcd_manifest=$(manifest_of etcd)
+  fi
+  # A run that failed at the API server's health check has only these two left in its directory.
+  if [ -n "$stopped_by_hand" ] || ls /etc/kubernetes/orchestrator-*/kube-*.yaml > /dev/null 2>&1; then
+    for name in kube-controller-manager kube-scheduler; do ! is_absent "$name" || report_absent "$name"; done
+  fi
+fi
+if [ -f "$etcd_manifest" ]; then head manifest "$pods/etcd.yaml"; body < "$etcd_manifest"; fi
+for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+  stray_manifests "$name" | while read -r file; do head copy "$name" "$file"; done
+done
+unit() { head unit "$1" "$2"; holds "$2" | body; }
+ask servers echo "$servers"
+ask prefix server etcd-prefix
+authority=$pki/ca.crt
+if static kube-apiserver || [ -f "$server_manifest" ]; then
+  ask apiserver image_in "$server_manifest"
+  ask trial sed -n -e /--emulated-version/p -e '/ORCHESTRATOR_TRIAL_SINCE/{N;p;}' "$server_manifest"
+else
+  for name in kube-apiserver kube-controller-manager kube-scheduler; do
+    found=$(server_unit "$name")
+    if [ -n "$found" ]; then unit "$name" "$found"; elif [ -n "$(services "$name")" ]; then head loose "$name"; fi
+  done
+  for process in $(serving_process); do ask release "/proc/$process/exe" --version; done
+  [ -f "$authority" ] || authority=$(server client-ca-file)
+fi
+ask authority sha256sum "$authority"
+cert=$(sed -n 's/^.*--cert-file=//p' "$etcd_manifest" 2> /dev/null)
+[ -n "$cert" ] || cert=$(flag cert-file)
+ask certificate cat "${cert:-$pki/etcd/server.crt}"
+# Source: kubeadm's preflight requires `ip`.
+ask addresses ip -o address
+data=$(data_of "$etcd_manifest" 2> /dev/null)
+compiled() { [ "$(dd if="$(command -v "$1")" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
+metrics() {
+  for url in $(flag listen-metrics-urls | tr , ' '); do
+    case $url in http://*) ;; *) continue ;; esac
+    where=${url#http://}; name=${where%:*}; name=${name#[}  # bash takes an IPv6 address without its brackets
+    bash -c 'exec 3<> "/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && timeout 5 cat <&3' \
+      "${name%]}" "${where##*:}" && return
+  done
+}
+if [ -n "$service" ]; then
+  unit etcd "$service"
+  for name in cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file; do
+    file=$(flag "$name"); case $file in /*) [ -s "$file" ] || head lacks "$file" ;; esac
+  done
+  head needs
+  { echo "$settings"; property "$service" EnvironmentFiles | sed 's/ (ignore_errors=.*//'; } | body
+  if [ -z "$settings" ] && joins_by_flags; then
+    case $(program_of "$service") in etcd | */etcd) compiled "$(program_of "$service")" ;; *) false ;; esac || head wrapped
+  fi
+  # Source: etcd's default is NAME.etcd in its working directory. A restore renames the directory, not a link to it.
+  data=$(flag data-dir); [ -n "$data" ] || data=$(flag name | grep . || echo default).etcd
+  case $data in /*) ;; *) data=$(property "$service" WorkingDirectory | sed 's/^[-!]*//')/$data ;; esac
+  data=$(readlink -m -- "$data"); head directory "$data"
+  if printf '%s\n' "$arguments" | grep -q -x -E -e '--?force-new-cluster(=true)?' ||
+    [ "$(flag force-new-cluster)" = true ]; then head forced; fi
+fi
+if [ -n "$pid$service" ]; then
+  if [ -n "$pid" ]; then head process "$pid"; else head configured; fi
+  for name in name data-dir wal-dir cert-file key-file trusted-ca-file client-cert-auth listen-client-urls \
+    advertise-client-urls listen-peer-urls initial-advertise-peer-urls peer-cert-file peer-key-file \
+    peer-trusted-ca-file quota-backend-bytes listen-metrics-urls initial-cluster discovery discovery-srv; do
+    echo "$name=$(flag "$name")"
+  done | body
+  for name in etcdctl etcdutl; do
+    program=$(tool "$name"); if [ -n "$program" ]; then head tool "$name" "$program"; fi
+  done
+  [ -z "$home" ] || head home "$home"
+fi
+# A file with that name may be a script that starts a container.
+if [ -z "$pid" ] && [ -n "$service" ] && compiled "$home/etcd"; then ask version "$home/etcd" --version; fi
+if [ -n "$pid" ]; then
+  ask cgroup cat "/proc/$pid/cgroup"
+  if [ -n "$service" ]; then ask version "/proc/$pid/exe" --version
+  else ask version "/proc/$pid/root$(readlink "/proc/$pid/exe")" --version; fi
+  [ -n "$data" ] || data=$(flag data-dir)
+  ask status etcdctl endpoint status
+  ask health etcdctl endpoint health
+  head metrics
+  metrics 2> /dev/null | grep -E '^etcd_disk_(wal_fsync|backend_(commit|defrag))_duration_seconds_(sum|count)' | body
+fi
+if [ -n "$data" ] && [ -d "$data" ]; then
+  head data "$data"
+  {
+    stat -c '%u %g %a' "$data"
+    if mountpoint -q "$data"; then echo yes; else echo no; fi
+    df -P -B1 "$data" | tail -n 1
+    du -s -B1 "$data" | cut -f1
+  } 2> /dev/null | body
+fi
+stamp=/var/lib/orchestrator/etcd-defragmented
+if [ -f "$stamp" ]; then ask defragmented stat -c %Y "$stamp"; fi
+head end

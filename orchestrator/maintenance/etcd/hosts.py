@@ -1,0 +1,441 @@
+"""Parse a host's report on its etcd member: how it runs, its data, files and latencies. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import re
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from orchestrator import suggest
+from orchestrator.cluster.facts import kubeadm
+from orchestrator.cluster.facts.emulation import Trial, running_trial
+from orchestrator.cluster.facts.host import Disk
+from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.sections import Section, Sections, sections
+from orchestrator.errors import Refused
+from orchestrator.kube.expiry import of_certificate
+from orchestrator.kube.pem import load_certificates
+from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.etcd import members
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberHash, MemberStatus
+from orchestrator.text import names
+
+_VERSION = re.compile(r"etcd Version: (\S+)")
+#: A flag in a manifest.
+_FLAG = re.compile(r"^\s*- \"?--([a-z-]+)=([^\s\"]*)", re.MULTILINE)
+_METRIC = re.compile(r"^(\w+)(?:\{[^}]*\})? ([0-9.e+-]+)$", re.MULTILINE)
+_ADDRESS = re.compile(r"://(\[[^]]+\]|[^:/,]+)")
+#: Addresses that are valid on every host.
+_ANYWHERE = frozenset({"0.0.0.0", "::", "localhost"})  # noqa: S104  nothing listens there
+#: A line of `ip -o address`.
+_OWN = re.compile(r"\sinet6? ([0-9a-f.:]+)")
+#: The hint for a control plane node whose address no longer matches its manifests.
+OLD_ADDRESS = "give the machine its old address back: the data is intact, and a restore would not help"
+_ISSUE_AGAIN = "issue new certificates with etcd's CA, then restart the members one at a time"
+_MANIFESTS = "/etc/kubernetes/manifests"
+_LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """A member's data directory."""
+
+    path: str  # the path on the host, not the one in the container
+    owner: str  # `uid:gid`
+    mode: str  # octal digits
+    mount: bool  # the directory is a mount point, so it cannot be renamed
+    disk: Disk
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdService:
+    """A member that systemd starts."""
+
+    unit: str
+    data: str  # the data directory, with symlinks resolved; it may not exist
+    home: str  # the directory of the etcd binary
+    files: tuple[str, ...] = ()  # its --config-file, and its unit's environment files
+    lacks: tuple[str, ...] = ()  # configured certificates and keys that are missing
+    forced: bool = False  # it has --force-new-cluster
+    wrapped: bool = False  # a shell or script passes --initial-cluster, so a drop-in cannot override it
+
+
+@dataclass(frozen=True, slots=True)
+class MovedManifest:
+    """A static pod's manifest outside of the kubelet's directory."""
+
+    component: str
+    sha256: str
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdHost:
+    """A host, with its etcd member if it has one."""
+
+    node: str
+    how: str = ""  # `static pod`, `service` or `process`; `stopped` without a process; "" if there is no etcd
+    version: str = ""  # the version of the running binary
+    flags: Mapping[str, str] = field(default_factory=dict)  # name -> value, from the command line or the environment
+    manifest: Manifest | None = None  # the static pod's manifest; None if there is none
+    servers: str = ""  # `--etcd-servers` of this host's API server
+    kubernetes: Version | None = None  # the version of the API server in its manifest; None if there is none
+    ca_sha256: str = ""  # SHA-256 of the cluster's CA certificate; "" if there is no such file
+    tools: Mapping[str, str] = field(default_factory=dict)  # `etcdctl` and `etcdutl` -> path, if they exist
+    place: Place | None = None  # the data directory; None if it does not exist
+    status: MemberStatus | None = None  # the member's own status; None if it does not respond
+    health: str = "not checked"  # "" if the member is healthy, else the reason
+    took_s: float | None = None  # how long the health check took
+    #: Mean WAL fsync time and mean commit time since etcd started; None if unknown.
+    sync_s: float | None = None
+    commit_s: float | None = None
+    #: When this tool last defragmented the member, in seconds since the epoch; None if never.
+    defragmented_at: float | None = None
+    defragmented: int = 0  # how often the member was defragmented since it started, by anybody
+    #: Component and path of duplicate static pod manifests, which the kubelet also reads.
+    copies: tuple[tuple[str, str], ...] = ()
+    certificate_expires: float | None = None  # when etcd's server certificate expires; None if unknown
+    addresses: tuple[str, ...] = ()  # all addresses of the host, with loopback; empty if unknown
+    prefix: str = ""  # `--etcd-prefix` of this host's API server
+    units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
+    holds: tuple[str, ...] = ()  # the drop-ins with which an unfinished run keeps these units stopped
+    loose: tuple[str, ...] = ()  # Kubernetes components that are running but are neither static pods nor services
+    service: EtcdService | None = None  # None unless systemd starts etcd
+    #: Component -> the files that may be its manifest, if the kubelet's directory lacks it. Only read for a restore.
+    absent: Mapping[str, tuple[MovedManifest, ...]] = field(default_factory=dict)
+
+    trial: Trial | None = None  # the upgrade trial in the API server's manifest
+    #: The addresses and DNS names in the certificate of etcd's server; empty if unknown.
+    certificate_names: tuple[str, ...] = ()
+
+    @property
+    def certificate_mismatch(self) -> str:
+        """Why others cannot connect: the certificate lacks an IP address that etcd advertises. "" if they can."""
+        urls = [url for url in self.flags.get("advertise-client-urls", "").split(",") if url.startswith("https:")]
+        advertised = _ip_addresses(address.strip("[]") for url in urls for address in _ADDRESS.findall(url))
+        valid = _ip_addresses(self.certificate_names)
+        missing = [address for address in advertised if address not in valid]
+        if not self.certificate_names or not missing:
+            return ""
+        return f"etcd's certificate on {self.node} is valid for {', '.join(valid) or 'no address'}, not {missing[0]}"
+
+    @property
+    def renewal(self) -> str:
+        """The hint for an etcd certificate that has expired or lacks an address."""
+        return _ISSUE_AGAIN if self.service else str(suggest.orchestrator("certificates renew"))
+
+    @property
+    def moved(self) -> str:
+        """Why etcd cannot listen: its manifest has an address that the host no longer has. "" if it can."""
+        # Source: etcd 3.6, `embed/config.go`: URLs to listen on have an IP address, or `localhost`.
+        urls = ",".join(self.flags.get(name, "") for name in ("listen-client-urls", "listen-peer-urls"))
+        wanted = {address.strip("[]") for address in _ADDRESS.findall(urls)} - _ANYWHERE
+        lost = sorted(wanted - set(self.addresses))
+        if not self.addresses or not lost:
+            return ""
+        own = [address for address in self.addresses if not address.startswith(("127.", "::1", "fe80:"))]
+        return f"etcd is configured to listen on {', '.join(lost)}, but {self.node} has only {names(own, 3)}"
+
+    @property
+    def runs(self) -> bool:
+        return self.how not in ("", "stopped")
+
+    @property
+    def name(self) -> str:
+        return self.flags.get("name", "")
+
+    @property
+    def program(self) -> Version | None:
+        """The version of the running binary, or else the one in the manifest; None if unknown."""
+        return parse(self.version) or (self.manifest.version if self.manifest else None)
+
+    @property
+    def listed(self) -> tuple[tuple[str, str], ...]:
+        """Name and peer URL of each member in the manifest: this member, and those that existed when it joined."""
+        # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`: it writes `--initial-cluster` once, when a member
+        # joins.
+        text = self.manifest.flag("initial-cluster") if self.manifest else self.flags.get("initial-cluster", "")
+        pairs = (member.partition("=") for member in text.split(",") if "=" in member)
+        return tuple((name, url) for name, _, url in pairs)
+
+    @property
+    def peer_urls(self) -> tuple[str, ...]:
+        return tuple(filter(None, self.flags.get("initial-advertise-peer-urls", "").split(",")))
+
+    @property
+    def managed(self) -> bool:
+        """Whether this tool can stop and start the member: it is a static pod or a service."""
+        return self.manifest is not None or self.service is not None
+
+    @property
+    def data(self) -> str:
+        """The data directory on the host; "" if it is unknown, or if a static pod's directory does not exist."""
+        return self.service.data if self.service else self.place.path if self.place else ""
+
+    @property
+    def stacked(self) -> bool:
+        """Whether the host is a kubeadm control plane node with a stacked etcd."""
+        return self.manifest is not None and bool(self.servers)
+
+    @property
+    def settings(self) -> str:
+        """Where etcd's flags are configured, for messages."""
+        return self.service.unit if self.service else "etcd.yaml"
+
+    @property
+    def unit_words(self) -> tuple[str, ...]:
+        """The units in the form that steps accept."""
+        return tuple(f"{name}={unit}" for name, unit in self.units.items())
+
+    def install(self, program: str) -> str:
+        """Return the hint for a missing etcdctl or etcdutl."""
+        # Source: etcd's release archives contain etcd, etcdctl, and since 3.5 etcdutl.
+        home = self.service.home if self.service else "/usr/local/bin"
+        return f"copy {program} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {home} on {self.node}"
+
+    def foreign(self, ours: Collection[str]) -> bool:
+        """Whether the host belongs to a different cluster: its CA is not in `ours`. False if `ours` is empty."""
+        return bool(ours) and self.ca_sha256 not in ("", *ours)
+
+    @property
+    def external(self) -> bool:
+        """Whether the API server uses an etcd on other machines."""
+        return bool(self.servers) and not _LOCAL.search(self.servers) and not self.how
+
+
+@dataclass(frozen=True, slots=True)
+class Etcd:
+    cluster: str  # the cluster's name in kubeadm's configuration; "" if unknown
+    at: float  # when it was read, in seconds since the epoch
+    hosts: Mapping[str, EtcdHost]  # node -> host, for control plane nodes and other nodes with a member
+    facts: EtcdFacts
+    external: str = ""  # `--etcd-servers` of the API servers, if etcd is on other machines
+    through: str = ""  # the control plane node from which an external etcd was queried; "" if none
+    unreached: Mapping[str, str] = field(default_factory=dict)  # node -> why its host could not be reached
+
+    def node_of(self, member: Member) -> str:
+        """Return the member's node; "" if it is unknown."""
+        for name, host in self.hosts.items():
+            if set(host.peer_urls) & set(member.peer_urls) or (host.name and host.name == member.name):
+                return name
+        return ""
+
+    @property
+    def troubles(self) -> tuple[str, ...]:
+        facts = self.facts
+        hosts = tuple(f"{host.moved}: {OLD_ADDRESS}" for host in self.hosts.values() if host.moved)
+        expired = [
+            n for n, host in self.hosts.items() if host.certificate_expires and host.certificate_expires <= self.at
+        ]
+        if expired:
+            hosts += (f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}",)
+        for name, host in self.hosts.items():
+            if host.certificate_mismatch and len(facts.members or self.hosts) > 1:
+                hosts += (f"{host.certificate_mismatch}: {host.renewal}",)
+            if host.service and host.runs and "etcdctl" not in host.tools:
+                hosts += (f"{name} has no etcdctl to query its member: {host.install('etcdctl')}",)
+            if host.holds:
+                status = suggest.orchestrator("status")
+                hosts += (f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`",)
+        if facts.members:
+            return (*hosts, *members.find_problems(facts))
+        # Without a quorum no member lists the others, but each reports its own health.
+        unhealthy = [f"{n}: etcd is running, but: {host.health or 'it lists no members'}" for n, host in self.running]
+        without = () if self.external else (n for n, host in self.hosts.items() if not host.how and not host.external)
+        return (*hosts, *unhealthy, *(f"{name}: no etcd process or manifest found" for name in without))
+
+    @property
+    def running(self) -> tuple[tuple[str, EtcdHost], ...]:
+        return tuple((name, host) for name, host in self.hosts.items() if host.runs)
+
+
+def parse_host(node: str, answer: str) -> EtcdHost:
+    """Parse the output of `ETCD_HOST`."""
+    parts = sections(answer)
+    text = parts.text
+    manifest = kubeadm.parse_manifest(parts["manifest"][0]) if "manifest" in parts else None
+    units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
+    given = text("process") or text("configured")
+    flags = dict(line.split("=", 1) for line in given.splitlines() if "=" in line)
+    tools = {section.words[0]: section.words[1] for section in parts.get("tool", ())}
+    host = EtcdHost(
+        node=node,
+        how="stopped" if manifest or "etcd" in units else "",
+        version=(_VERSION.search(text("version")) or ["", ""])[1],
+        flags=dict(_FLAG.findall(manifest.text)) if manifest else flags,
+        tools=tools,
+        prefix=text("prefix"),
+        units=units,
+        holds=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
+        loose=tuple(section.words[0] for section in parts.get("loose", ())),
+        service=_service(units["etcd"], parts) if "etcd" in units else None,
+        manifest=manifest,
+        servers=text("servers"),
+        kubernetes=parse(text("apiserver").rpartition(":")[2] or text("release").rpartition(" ")[2]),
+        ca_sha256=(text("authority").split() or [""])[0],
+        place=_place(parts["data"][0]) if "data" in parts else None,
+        health="not running",
+        copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
+        absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
+        certificate_expires=of_certificate(text("certificate").encode()),
+        certificate_names=_certificate_names(text("certificate")),
+        trial=running_trial([Manifest("kube-apiserver", "", text("trial"))]),
+        addresses=tuple(_OWN.findall(text("addresses"))),
+    )
+    if "process" not in parts:
+        return host
+    health, took_s = _health(text("health"))
+    metrics = {name: float(value) for name, value in _METRIC.findall(text("metrics"))}
+    statuses = members.parse_status(text("status")) if text("status") else ()
+    statuses = members.with_quota(statuses, members.quota_of(flags.get("quota-backend-bytes", "")))
+    stamp = text("defragmented")
+    return replace(
+        host,
+        how=_how(text("cgroup"), manifest),
+        flags=flags,
+        status=statuses[0] if statuses else None,
+        health=health,
+        took_s=took_s,
+        sync_s=_mean(metrics, "etcd_disk_wal_fsync_duration_seconds"),
+        commit_s=_mean(metrics, "etcd_disk_backend_commit_duration_seconds"),
+        defragmented_at=float(stamp) if stamp.isdigit() else None,
+        defragmented=int(metrics.get("etcd_disk_backend_defrag_duration_seconds_count", 0)),
+    )
+
+
+def _certificate_names(pem: str) -> tuple[str, ...]:
+    """Return the subject alternative names of a certificate; none if it cannot be parsed."""
+    certificates = load_certificates(pem.encode())
+    if not certificates:
+        return ()
+    from cryptography import x509  # noqa: PLC0415  slow to import
+
+    try:
+        names = certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (ValueError, x509.ExtensionNotFound):
+        return ()
+    return tuple(str(name.value) for name in names)
+
+
+def _ip_addresses(hosts: Iterable[str]) -> list[str]:
+    """Return the IP addresses among these hosts, each in its shortest form."""
+    addresses = []
+    for host in hosts:
+        with contextlib.suppress(ValueError):
+            addresses.append(str(ipaddress.ip_address(host)))
+    return addresses
+
+
+def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
+    """Return the manifests that were moved away by hand. Refuse if one is ambiguous, or needed and not found."""
+    for component, candidates in host.absent.items():
+        paths = [manifest.path for manifest in candidates]
+        problem = f"{host.node}: {component}.yaml is missing from {_MANIFESTS}"
+        target = f"{_MANIFESTS}/{component}.yaml"
+        if not paths and component in ("kube-apiserver", "etcd"):
+            raise Refused(
+                f"{problem}, and the restore needs it to start {component} again",
+                remedy=f"move it back to {target}, then repeat this command: the restore stops {component} itself\n"
+                f"to find it, on {host.node}: find / -xdev -name '*{component}*.y*ml*'",
+            )
+        if len(paths) > 1:
+            moves = (f"  mv {path} {target}" for path in paths)
+            raise Refused(
+                f"{problem}, and there are {len(paths)} different copies of it",
+                remedy="\n".join((f"on {host.node}, move the current one back, then repeat this command:", *moves)),
+            )
+    return tuple(candidates[0] for candidates in host.absent.values() if len(candidates) == 1)
+
+
+def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
+    """Parse the lines `SHA256 PATH`."""
+    return tuple(MovedManifest(section.words[0], *line.split()) for line in section.text.splitlines())
+
+
+def refuse_services(host: EtcdHost) -> None:
+    """Refuse a host whose services cannot be stopped, or would not start with new data."""
+    node, service = host.node, host.service
+    if host.holds:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
+        raise Refused(
+            f"{node}: systemd drop-ins from another run would prevent its services from starting",
+            remedy=f"on {node}: rm {' '.join(host.holds)}; systemctl daemon-reload",
+        )
+    if service is None:
+        return
+    if service.forced:
+        raise Refused(
+            f"{node}: {service.unit} sets force-new-cluster, so the member would start its own cluster",
+            remedy=f"remove that setting on {node}; to find it: systemctl cat {service.unit}",
+        )
+    if service.lacks:
+        raise Refused(
+            f"missing on {node}: {', '.join(service.lacks)}",
+            remedy=f"{service.unit} needs them: copy them from a backup, or issue them again with etcd's CA",
+        )
+    named = (value for name, value in host.flags.items() if name.endswith("-file"))
+    for path in (*service.files, f"{service.home}/etcd", *named):
+        if path.startswith(f"{service.data.rstrip('/')}/"):
+            raise Refused(
+                f"{node}: {path} is in etcd's data directory, which will be moved aside",
+                remedy=f"move it out of {service.data}, and update the path in {service.unit}",
+            )
+
+
+def _service(unit: str, parts: Sections) -> EtcdService:
+    return EtcdService(
+        unit,
+        data=" ".join(parts["directory"][0].words),
+        home=" ".join(parts["home"][0].words),
+        files=tuple(filter(None, parts.text("needs").splitlines())),
+        lacks=tuple(dict.fromkeys(" ".join(section.words) for section in parts.get("lacks", ()))),
+        forced="forced" in parts,
+        wrapped="wrapped" in parts,
+    )
+
+
+def parse_hash(answer: str) -> MemberHash | None:
+    text = "".join(section.text for section in sections(answer).get("hash", ()))
+    hashes = members.parse_hashes(text) if text.strip() else ()
+    return hashes[0] if hashes else None
+
+
+def _how(cgroup: str, manifest: Manifest | None) -> str:
+    """Return how the process was started. Source: cgroups(7): the path of a control group names the unit or the pod."""
+    if "kubepods" in cgroup or "kubelet" in cgroup:
+        return "static pod"
+    if ".service" in cgroup and manifest is None:
+        return "service"
+    return "static pod" if manifest else "process"
+
+
+def _health(text: str) -> tuple[str, float | None]:
+    if not text:
+        return "not responding", None
+    health = next(iter(members.parse_health(text).values()), "not responding")
+    match = re.search(r'"took":"([0-9.]+)(µs|ms|s)"', text)
+    return health, float(match[1]) * {"µs": 1e-6, "ms": 1e-3, "s": 1.0}[match[2]] if match else None
+
+
+def _mean(metrics: Mapping[str, float], name: str) -> float | None:
+    count = metrics.get(f"{name}_count", 0.0)
+    return metrics.get(f"{name}_sum", 0.0) / count if count else None
+
+
+def _place(section: Section) -> Place | None:
+    """Parse the lines `uid gid mode`, `yes` for a mount point, a line of df, and the disk usage."""
+    lines = section.text.splitlines()
+    if len(lines) < 4:
+        return None
+    uid, gid, mode = lines[0].split()[:3]
+    _, size, _, free, _, mount = lines[2].split(None, 5)
+    return Place(
+        path=" ".join(section.words),
+        owner=f"{uid}:{gid}",
+        mode=mode,
+        mount=lines[1] == "yes",
+        disk=Disk(mount, int(size), int(free)),
+        size_bytes=int(lines[3]),
+    )

@@ -1,0 +1,96 @@
+"""Steps that change etcd's member list share these parts."""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlsplit
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Blocked, Facts, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import Refused
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.components import static_pod_steps as static_pods
+from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, unhealthy_members
+from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.shell import script
+
+#: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.
+ETCDCTL = script(__file__, "run_etcdctl.sh")
+#: etcd's answers to a change of members that it accepts later: the others have to be connected for five seconds first.
+_RETRY_LATER = ("unhealthy cluster", "not enough started members", "in sync with leader", "too many requests")
+
+
+class MemberListStep:
+    """A step that changes the list of members. The other members are asked, one after another."""
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        speaker, facts = ask_members(reader, step.params.others)
+        p = step.params
+        own = members_of_node(facts.members, p.member, p.peers)
+        new = next((m for m in own if f"{m.id:x}" not in p.old), None)
+        status = facts.answered.get(new.id) if new else None
+        front = max((s.raft_index for s in facts.statuses), default=0)
+        unhealthy = unhealthy_members(facts, [f"{m.id:x}" for m in own])
+        return {
+            "speaker": speaker,
+            "old": [f"{m.id:x}" for m in facts.members if f"{m.id:x}" in p.old],
+            "new": f"{new.id:x}" if new else "",
+            "votes": bool(new and not new.learner),
+            "behind": front - status.raft_applied if status else None,
+            "lacking": list(unhealthy),
+            "cluster": initial_cluster(facts.members, p.member, p.peers),
+        }
+
+
+class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
+    """The member that is replaced. The plan builder fills it in."""
+
+    LOCK = "api"
+
+    member: str = ""
+    peers: tuple[str, ...] = ()
+    others: tuple[str, ...] = ()  # the nodes of all other members that respond
+    old: tuple[str, ...] = ()  # the hex IDs of the members that are listed for this node
+
+
+def without_quorum(facts: Facts) -> Blocked | None:
+    """Return Blocked if none of the other members can list the members."""
+    if facts["speaker"]:
+        return None
+    return Blocked(
+        "cannot list the etcd members: quorum is lost",
+        f"check the members: {suggest.orchestrator('etcd status')}\n"
+        f"if quorum does not return: {suggest.orchestrator('etcd restore last')}",
+    )
+
+
+def change_members(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *words: str) -> None:
+    """Run `etcdctl member` on another member's host. A change that etcd accepts only later is tried again."""
+    run.guard()
+    host = writer.host(facts["speaker"])
+    done = host.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", *words], timeout_s=60.0)
+    error = done.stderr.decode(errors="replace")
+    if done.rc and any(text in error for text in _RETRY_LATER):
+        run.emit("etcd.waiting", why=error.strip()[-256:])
+    else:
+        check_result(
+            host,
+            done,
+            remedy=f"check `{suggest.orchestrator('etcd status')}` and etcd's log on {host.name}, then resume",
+        )
+    for name in (step.node, *step.params.others):
+        writer.host(name)
+
+
+def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
+    """Raise Refused if this machine reaches the cluster only through the API server on `node`."""
+    server = urlsplit(app.session.server).hostname
+    if server in (node.name, *(a.address for a in node.addresses)):
+        raise Refused(
+            f"this kubeconfig uses the API server of {node.name}, {why}",
+            remedy="use --kubeconfig or --context to connect to the load balancer, or to another control plane node",
+        )

@@ -1,0 +1,12 @@
+# The binaries of this host's etcd member, running or not. After `unpacked`, `tool` also looks into the image of a
+# static pod that is down. `find_member_restore_tool` then sets `restore_tool`. The caller must run `packed` at the end.
+. ./maintenance/etcd/member.sh; . ./maintenance/etcd/restore_tool.sh
+unpacked() {
+  [ -z "$root$service" ] || return 0
+  mount_of etcd; root=$mount
+}
+member_image() { [ -n "$service" ] || image_in "$(manifest_of etcd)"; }
+find_member_restore_tool() {
+  if [ -n "$service" ]; then find_restore_tool "" "$home" "$root/usr/local/bin"
+  else find_restore_tool "$(member_image)" ${root:+"$root/usr/local/bin" "$root/usr/bin" "$root/bin"}; fi
+}

@@ -1,0 +1,133 @@
+"""Decide which etcd members quorum depends on, and write the manifest for a joining member. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, quorum, serves
+
+#: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
+FORCED = "force-new-cluster"
+_STATE = "existing"
+
+
+def members_of_node(members: Iterable[Member], name: str, peers: Iterable[str]) -> tuple[Member, ...]:
+    """Return the members that belong to a node, by name or by peer URL: a learner has no name before it starts."""
+    urls = set(peers)
+    return tuple(m for m in members if m.name == name or urls & set(m.peer_urls))
+
+
+def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ...]:
+    """Return why etcd would refuse a new member after some are removed."""
+    # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
+    # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
+    # enough, in which the new member counts as a voter that is down.
+    left = [m for m in facts.members if f"{m.id:x}" not in set(removed)]
+    answered = facts.answered
+    problems = [problem for m in left if (problem := _problem(m, facts))]
+    voters = [m for m in left if not m.learner]
+    healthy = len(left) - len(problems)
+    lenient = all(_quorum_is_enough(s) for s in answered.values())
+    if lenient and len(voters) == len(left) and healthy >= quorum(len(voters) + 1):
+        problems = []
+    leaders = {answered[m.id].leader for m in left if m.id in answered}
+    if 0 in leaders or len(leaders) > 1:
+        problems.append("the other members do not agree on a leader")
+    if not voters:
+        problems.append("there is no other voting member")
+    return tuple(problems)
+
+
+def _quorum_is_enough(status: MemberStatus) -> bool:
+    """Whether this version of etcd adds members as long as a quorum is connected, even if some voters are not."""
+    version = parse(status.version)
+    first_patch = {(3, 5): 30, (3, 6): 11}
+    return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
+
+
+def has_quorum_without(facts: EtcdFacts, own: Iterable[int]) -> str:
+    """Return why a node's member must not restart, or "" if the other members keep quorum.
+
+    Also return "" for fewer than three members, which can never keep quorum without one, and if the member does not
+    respond, because a restart then makes nothing worse. Without an `own` ID, assume that one of the others is it.
+    """
+    voters = [m for m in facts.members if not m.learner]
+    ids = set(own)
+    others = [m for m in voters if m.id not in ids]
+    problems = [problem for m in others if (problem := _problem(m, facts))]
+    left, needed = len(others) - len(problems) - (not ids), quorum(len(voters))
+    if len(voters) < 3 or left >= needed or (ids and not ids & set(facts.answered)):
+        return ""
+    why = "; ".join(problems) or "there are too few other members"
+    return f"{why}: {left} of {len(voters)} etcd members would be left, but quorum needs {needed}"
+
+
+def lacks_quorum_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
+    """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
+    left = [m for m in facts.members if f"{m.id:x}" not in set(removed) and not m.learner]
+    problems = [problem for m in left if (problem := _problem(m, facts))]
+    healthy, needed = len(left) - len(problems), quorum(len(left))
+    if left and healthy >= needed:
+        return ""
+    why = "; ".join(problems) or "there is no other voting member"
+    return f"{why}: {healthy} of the {len(left)} remaining etcd members would be healthy, but quorum needs {needed}"
+
+
+def _problem(member: Member, facts: EtcdFacts) -> str:
+    name = member.name or f"{member.id:x} ({', '.join(member.peer_urls)})"
+    if not member.started:
+        return f"member {name} has never started"
+    if member.learner:
+        return f"member {name} is a learner: another membership change is in progress"
+    if member.id not in facts.answered:
+        return f"member {name} does not respond"
+    why = facts.health_of(member)
+    return "" if serves(why) else f"member {name} is not healthy: {why}"
+
+
+def tolerates_new_member(voters: int) -> bool:
+    """Whether these voters keep their quorum if a new voter is added and fails."""
+    return voters >= quorum(voters + 1)
+
+
+def initial_cluster(members: Iterable[Member], name: str, peers: Sequence[str]) -> str:
+    """Return `--initial-cluster` for a member that joins: all members in the list, itself under its name."""
+    # Source: etcd, `ValidateClusterAndAssignIDs`: a joining member compares this with the list of the others. It
+    # refuses to start unless the number and the peer URLs are the same. The names of the others do not matter.
+    own = dict.fromkeys(peers, name)
+    pairs = {(own.get(url) or m.label, url) for m in members for url in m.peer_urls}
+    return ",".join(f"{member}={url}" for member, url in sorted(pairs))
+
+
+def joins(manifest: str, cluster: str) -> bool:
+    """Whether a manifest makes its member join that cluster."""
+    return manifest_for_join(manifest, cluster) == manifest
+
+
+def manifest_for_join(manifest: str, cluster: str) -> str:
+    """Change etcd's manifest so that its member joins an existing cluster. Nothing else changes."""
+    line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster=.*$", re.MULTILINE)
+    state = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster-state=.*$", re.MULTILINE)
+    if not line.search(manifest):
+        raise Refused(
+            "etcd.yaml has no --initial-cluster line", remedy="write each flag on its own line, as kubeadm does"
+        )
+    ending = "\r" if "\r\n" in manifest else ""
+    more = "" if state.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
+    text = line.sub(rf"\1\2--initial-cluster={cluster}\2{more}{ending}", manifest, count=1)
+    return state.sub(rf"\1\2--initial-cluster-state={_STATE}\2{ending}", text, count=1)
+
+
+def data_directory(manifest: str) -> str:
+    """Return the data directory on the host, from kubeadm's etcd manifest; "" if it has none."""
+    path = ""
+    for line in manifest.splitlines():
+        match = re.match(r"\s*(?:- )?(path|name):\s*(\S+)", line)
+        if match and match[1] == "path":
+            path = match[2]
+        elif match and match[2] == "etcd-data" and path:
+            return path
+    return ""

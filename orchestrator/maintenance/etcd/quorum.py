@@ -1,0 +1,119 @@
+"""Read the etcd members from the hosts, and wait until one of them may restart."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.plan import Facts, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import FactUnreadable, HostError, Refused
+from orchestrator.maintenance.etcd.embedded import read_embedded, why_not_stop
+from orchestrator.maintenance.etcd.hosts import parse_host
+from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd, quota_of, with_quota
+from orchestrator.maintenance.etcd.membership import has_quorum_without, members_of_node
+from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
+from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.poll import poll_until_clear
+
+#: How long to wait for the other members: enough for a brief outage, but short because a node may be drained.
+QUORUM_WAIT_S = 60.0
+
+
+def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
+    """Read all members from the first host that has one.
+
+    If there are no members, `stacked` says whether etcd should be running on these hosts, or is external.
+    """
+    stacked, control_planes = False, tuple(control_planes)
+    for name in control_planes:
+        answer = site.ask(name, ETCD)
+        if "embedded" in sections(answer):
+            return read_embedded(site, control_planes)
+        facts = parse_etcd(answer)
+        if facts.members:
+            # All members must have the same quota, so the flag of one is enough.
+            quota = "".join(section.text for section in sections(answer).get("quota", ()))
+            return replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
+        stacked |= facts.stacked
+    return EtcdFacts(stacked=stacked)
+
+
+def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
+    """Return the first of these nodes whose member lists all members, and that list; "" if none does."""
+    error: HostError | FactUnreadable | None = None
+    for name in nodes:
+        try:
+            facts = read_members(reader, [name])
+        except (HostError, FactUnreadable) as err:  # it may be restarting, and any member has the list
+            error = error or err
+            continue
+        if facts.members:
+            return name, facts
+    if error is not None:
+        raise error
+    return "", EtcdFacts()
+
+
+def leading_nodes(etcd: EtcdFacts) -> frozenset[str]:
+    """Return the names of the leaders: one, or none during an election."""
+    leaders = {status.leader for status in etcd.statuses}
+    return frozenset(member.name for member in etcd.members if member.id in leaders)
+
+
+def leading_hosts(site: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) -> frozenset[str]:
+    """Return the hosts whose member is the leader. Member names may differ from node names, such as `etcd1`."""
+    hosts, leaders = tuple(hosts), leading_nodes(etcd)
+    if leaders <= set(hosts):
+        return leaders
+    asked = attempt_all(hosts, lambda name: parse_host(name, site.ask(name, ETCD_HOST)))
+    return frozenset(outcome.item for outcome in asked if outcome.value and outcome.value.name in leaders)
+
+
+def read_external_members(site: ClusterReader, node: str) -> EtcdFacts:
+    """Read an external etcd the way this node's API server does. Empty if the host has no etcdctl."""
+    return parse_etcd(site.ask(node, ETCD_ELSEWHERE))
+
+
+def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+    """Wait until etcd on the step's node can restart without losing quorum.
+
+    An earlier health check verified this, but since then the node was drained or the run was stopped. The check is
+    skipped if the step's command is already running. It is also skipped with fewer than three control plane nodes,
+    where the plan announces API downtime.
+    """
+    planes = step.params.control_planes
+    if step.node not in planes or len(planes) < 3 or facts["trace"] == "running":
+        return
+    if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, planes), QUORUM_WAIT_S):
+        raise Refused(
+            f"etcd on {step.node} must restart, but {why}",
+            remedy=f"find the unhealthy member: {suggest.orchestrator('etcd status')}\n"
+            f"repair it, or replace it: {suggest.orchestrator('etcd replace-member NODE')}",
+        )
+
+
+def why_not_restart(site: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
+    """Return why the node's member must not restart. Query the other hosts first, because its own may be down."""
+    manifest = host_facts(site, node).manifests.get("etcd")
+    if manifest:
+        name, peers = manifest.flag("name"), tuple(manifest.flag("initial-advertise-peer-urls").split(","))
+    elif "embedded" in sections(site.ask(node, ETCD)):
+        return why_not_stop(read_embedded(site, control_planes), node)
+    elif (host := parse_host(node, site.ask(node, ETCD_HOST))).how:
+        name, peers = host.name, host.peer_urls
+    else:
+        return ""
+    try:
+        speaker, facts = ask_members(site, (*(n for n in control_planes if n != node), node))
+    except (FactUnreadable, HostError) as err:
+        return f"no etcd member responds; {err}"
+    if not speaker:
+        return "no etcd member responds"
+    own = [m.id for m in members_of_node(facts.members, name or node, peers)]
+    return has_quorum_without(facts, own)

@@ -1,0 +1,50 @@
+"""Check that a host has a tool that restores etcd snapshots. `restore_tool.sh` does the search, for every command."""
+
+from __future__ import annotations
+
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
+
+#: Minor version -> the first tag of registry.k8s.io/etcd with etcdutl, where etcdctl cannot restore.
+#: Source: kubernetes/kubernetes#134251.
+_TAGS_WITH_ETCDUTL = {(3, 6): "3.6.5-0"}
+
+
+def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
+    """Raise Refused unless a snapshot can be tested and restored for the member on this host."""
+    answer = reader.ask(host.node, RESTORE_TOOL)
+    if host.service and not sections(answer).text("tool"):
+        raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install("etcdutl"))
+    _require(host.node, answer)
+
+
+def require_for_image(reader: ClusterReader, node: str, image: str) -> None:
+    """Raise Refused unless the node can restore data for another etcd. `image` may be the path of its manifest."""
+    _require(node, reader.ask(node, RESTORE_TOOL, image))
+
+
+def _require(node: str, answer: str) -> None:
+    parts = sections(answer)
+    image = parts.text("image").partition("@")[0]
+    repository, _, tag = image.rpartition(":")
+    version = parse(tag)
+    release = f"{version.major}.{version.minor}.{version.patch}" if version else "VERSION"
+    source = f"from etcd-v{release}-linux-*.tar.gz to /usr/local/bin on {node}"
+    has_ctr = bool(parts.text("ctr"))
+    if "missing" in parts:
+        reason = f"ctr cannot mount {image}" if has_ctr else "there is no ctr to mount its image"
+        pull = f"on {node}, run: ctr -n k8s.io images pull {image}\nor " if has_ctr else ""
+        raise Refused(
+            f"{node}: a restore needs etcd's binaries, but etcd is not running and {reason}",
+            remedy=f"{pull}copy etcd, etcdctl and etcdutl {source}",
+        )
+    if parts.text("tool"):
+        return
+    remedy = f"copy etcdutl {source}"
+    if version and has_ctr and (other_tag := _TAGS_WITH_ETCDUTL.get((version.major, version.minor))):
+        remedy = f"on {node}, run: ctr -n k8s.io images pull {repository}:{other_tag}\nor {remedy}"
+    raise Refused(f"{node} has no etcdutl for {image or 'its etcd'}, which a restore needs", remedy=remedy)

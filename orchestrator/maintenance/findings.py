@@ -1,0 +1,127 @@
+"""What preflight checks report, and how every command shows it and lets the user accept it. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from orchestrator.accepting import FLAG
+from orchestrator.output.bodies import build
+from orchestrator.output.run_result import UpgradeFinding
+from orchestrator.output.text import wrapped
+from orchestrator.text import names
+
+#: `Finding.where` of findings about the whole cluster.
+CLUSTER = "cluster"
+#: Notes that are shown even without `-v`, because they report the result of a check that took a while.
+_ALWAYS_SHOWN = frozenset({"DataTried"})
+_MAX_DETAIL_LINES = 40
+
+
+class Severity(StrEnum):
+    """What a finding means for the upgrade, worst first."""
+
+    FORBIDDEN = "forbidden"
+    """Blocks the upgrade, and cannot be accepted."""
+    ERROR = "error"
+    """Blocks the upgrade until it is fixed, or accepted by name."""
+    WARNING = "warning"
+    NOTE = "note"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """The result of a preflight check."""
+
+    check: str  # the name of the check, for `--accept`; kubeadm's own checks keep their names
+    severity: Severity
+    where: str  # a node, or `cluster`
+    text: str  # what is wrong, with numbers
+    remedy: str  # "" if no action is needed
+    detail: str = ""  # further lines, such as a diff
+    workloads: tuple[str, ...] = ()  # the workloads that a forecast finding is about
+
+
+def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
+    """Remove duplicates, and sort by severity, then by node. Cluster-wide findings come before those of nodes."""
+    order, unique = list(Severity), dict.fromkeys(found)
+    return tuple(sorted(unique, key=lambda f: (order.index(f.severity), f.where != CLUSTER, f.where, f.check, f.text)))
+
+
+def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> tuple[Finding, ...]:
+    """Return the findings that block the upgrade. `accepted` contains check names."""
+    return tuple(
+        f
+        for f in findings
+        if f.severity is Severity.FORBIDDEN or (f.severity is Severity.ERROR and f.check not in accepted)
+    )
+
+
+def finding_list(findings: Iterable[Finding], accepted: Collection[str]) -> list[UpgradeFinding]:
+    """Return findings for a JSON document."""
+    return [build(UpgradeFinding, f, accepted=f.check in accepted) for f in findings]
+
+
+def is_accepted(finding: Finding, accepted: Collection[str]) -> bool:
+    """Return whether a finding would block the run, had the user not accepted it."""
+    return finding.severity is Severity.ERROR and finding.check in accepted
+
+
+def is_hidden_note(finding: Finding) -> bool:
+    """Return whether a finding is a note that only `-v` shows."""
+    return finding.severity is Severity.NOTE and finding.check not in _ALWAYS_SHOWN
+
+
+def group_findings(findings: Iterable[Finding]) -> list[list[Finding]]:
+    """Group the findings that differ only in their node."""
+    groups: defaultdict[tuple[str, ...], list[Finding]] = defaultdict(list)
+    for finding in findings:
+        groups[finding.severity, finding.check, finding.text, finding.remedy, finding.detail].append(finding)
+    return list(groups.values())
+
+
+def findings_text(
+    findings: Sequence[Finding], accepted: Collection[str], *, verbose: bool = True, can_accept: bool = True
+) -> str:
+    """Return the findings with their hints. Identical findings on several nodes are shown once.
+
+    Without `verbose`, notes, accepted errors and the details of warnings are left out. `can_accept` is false for
+    commands that have no `--accept`.
+    """
+    lines = []
+    for group in group_findings(findings):
+        finding = group[0]
+        waived = is_accepted(finding, accepted)
+        if not verbose and (waived or is_hidden_note(finding)):
+            continue
+        name = f"{finding.check}, accepted" if waived else finding.check
+        lines += wrapped(f"{finding.severity.upper()}  {name} ({names([f.where for f in group])}): {finding.text}", 4)
+        if verbose or finding.severity is not Severity.WARNING:
+            lines += [f"    | {line}" for line in finding.detail.splitlines()[:_MAX_DETAIL_LINES]]
+        if waived:
+            continue
+        for number, line in enumerate(finding.remedy.splitlines()):
+            lines.append(f"    hint: {line}" if number == 0 else f"      {line}")
+        if can_accept and finding.severity is Severity.ERROR:
+            lines.append(f"    to continue anyway: {_accept_flag(finding)}")
+    return "\n".join(lines)
+
+
+def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:
+    """Return the `--accept` flags that would let the run start; () if a finding cannot be accepted."""
+    if any(finding.severity is not Severity.ERROR for finding in unaccepted):
+        return ()
+    return tuple(dict.fromkeys(_accept_flag(finding) for finding in unaccepted))
+
+
+def _accept_flag(finding: Finding) -> str:
+    # Not `accept_flag`, which would drop the dashes from kubeadm's names, such as `Port-6443`.
+    return f"{FLAG} {finding.check}"
+
+
+def refusal(unaccepted: Sequence[Finding], what: str = "the upgrade") -> tuple[str, str]:
+    """Return the message and the hint for an upgrade, or another run, that preflight checks block."""
+    message = f"preflight checks block {what}; nothing was changed\n{findings_text(unaccepted, ())}"
+    return message, "fix the problems above, then run the command again"

@@ -1,0 +1,81 @@
+"""Report the forecast of a plan before it runs. Nothing is changed."""
+
+from __future__ import annotations
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.engine.events import Event
+from orchestrator.engine.plan import Blocked, Plan
+from orchestrator.errors import ApiForbidden
+from orchestrator.maintenance.eviction.filters import PodAction
+from orchestrator.maintenance.eviction.judging import judge_pods
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.forecast import node_loss, output
+from orchestrator.maintenance.forecast.facts import NodeForecast, Verdict
+from orchestrator.maintenance.forecast.plan import stages_of
+from orchestrator.maintenance.forecast.survey import read_facts, survey_plan
+
+#: How many workloads are listed before a run. `forecast` shows all of them.
+SHOWN = 10
+
+
+def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
+    """Forecast a plan. The whole cluster is read only if the plan evicts a pod, or removes a node that it drains."""
+    steps, now = list(plan.steps_of(DrainParams)), app.clock.wall()
+    removed = any(stage.removed for stage in stages_of(plan))
+    judged = (v for step in steps for v in judge_pods(app.reader, step.node, step.params, now).verdicts)
+    if not steps or not (removed or any(verdict.outcome is not PodAction.LEAVE for verdict in judged)):
+        return NodeForecast((), ())
+    try:
+        return survey_plan(app.reader, plan, now).forecast
+    except ApiForbidden as err:
+        return NodeForecast((), (), (f"cannot forecast the impact on workloads: {err}",))
+
+
+def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
+    """Report the impact of a plan's drains on workloads, and return what blocks the command."""
+    forecast = _read_and_forecast(app, plan)
+    _report(app, forecast)
+    return (output.blocked(forecast),) if any(each.stops for each in forecast.applications) else ()
+
+
+def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
+    """Report the impact of fencing a node. This never blocks the command, because the node is already down."""
+    try:
+        facts = read_facts(app.reader, app.clock.wall(), drained=plan.nodes())
+    except ApiForbidden:
+        return ()
+    _report(app, node_loss.forecast(facts, plan.nodes(), fenced=True))
+    return ()
+
+
+def _report(app: Connection, forecast: NodeForecast) -> None:
+    """Warn about the workloads that users will notice. Those that block the command are in its error."""
+    noticed = [
+        each
+        for each in forecast.applications
+        if each.fate.verdict.rank < Verdict.MOVES.rank or each.fate.leaves_data
+        if not each.stops and not each.refusals
+    ]
+    for each in noticed[:SHOWN]:
+        fate = each.fate
+        app.sink.emit(
+            Event(
+                "forecast.application",
+                {
+                    "application": each.name,
+                    "node": fate.node,
+                    "verdict": fate.verdict.value,
+                    "verdict_text": fate.verdict.shown,
+                    "why": fate.why,
+                },
+                "warning",
+            )
+        )
+    notes = list(forecast.notes)
+    if len(noticed) > SHOWN:
+        notes.insert(
+            0, f"and {len(noticed) - SHOWN} more; to list them, see `{suggest.orchestrator('forecast --help')}`"
+        )
+    for note in notes:
+        app.sink.emit(Event("forecast.note", {"why": note}))

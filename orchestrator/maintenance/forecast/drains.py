@@ -1,0 +1,196 @@
+"""Forecast what the drains of a command do to each workload. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.kube.model import Pod
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.eviction.filters import PodAction, PodVerdict, judge
+from orchestrator.maintenance.eviction.judging import runs_job
+from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
+from orchestrator.maintenance.forecast.facts import (
+    ApplicationForecast,
+    ClusterFacts,
+    Fate,
+    NodeForecast,
+    NodeStage,
+    Verdict,
+    worst,
+)
+from orchestrator.maintenance.forecast.fates import Fates, agree
+from orchestrator.maintenance.forecast.handlings import handlings
+from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.moves import MoveRules
+from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate, with_new_nodes
+from orchestrator.output.text import ago
+
+#: Fields of `ClusterFacts` -> what the forecast misses without them.
+_WITHOUT = {
+    "nodes": "nodes",
+    "workloads": "Jobs and other controllers",
+    "deployments": "Deployments",
+    "services": "Services",
+    "volumes": "PersistentVolumes",
+    "webhooks": "admission webhooks",
+    "namespaces": "namespace labels",
+    "policies": "NetworkPolicies",
+}
+
+#: A pod that is still terminating this long after its grace period is stuck.
+_LATE_S = 60.0
+
+_ByApplication = dict[ApplicationKey, list[Fate]]
+
+
+def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParams) -> NodeForecast:
+    """Forecast a command that goes through the stages, and drains with these flags."""
+    lookup = Lookup(with_new_nodes(facts, stages))
+    nodes = tuple(dict.fromkeys(node for stage in stages for node in stage.drained))
+    selector = parse_selector("--pod-selector", flags.pod_selector)
+    pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ()) if selector.holds(pod.labels)]
+    judged = {pod.key: _judge(lookup, pod, flags) for pod in pods}
+    rules = MoveRules(lookup, flags)
+    removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(judged[p.key])}
+    removed = {node for stage in stages for node in stage.removed}
+    # A pod that finishes by itself needs none of kubectl's flags.
+    judged |= {
+        key: PodVerdict(judged[key].pod, PodAction.EVICT)
+        for key, removal in removals.items()
+        if removal is Removal.FINISHES
+    }
+    fates = Fates(lookup, flags, rules, removed)
+    simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
+    found: _ByApplication = defaultdict(
+        list, agree([_by_application(fates, simulation, judged) for simulation in simulations])
+    )
+    for pod in pods:
+        if pod.key not in removals:
+            why = "static pod" if pod.mirror else "DaemonSet pod"
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0))
+    for pod in _overdue(lookup, {*nodes}, flags):
+        if selector.holds(pod.labels):
+            why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node)))
+    # A new node has the labels of the old one, and so seems to have its disks.
+    _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
+    applications = (_application(identity, each, flags.despite) for identity, each in found.items())
+    result = NodeForecast.of(nodes, applications, unread_notes(facts))
+    return replace(result, handlings=handlings(lookup, rules, simulations))
+
+
+def _stuck_hint(node: str) -> str:
+    skip = suggest.orchestrator("drain", node, "--ignore-daemonsets", "--skip-wait-for-delete-timeout", 60)
+    return f"check the kubelet, or drain without waiting for the pod: {skip.keeping_options()}"
+
+
+def unread_notes(facts: ClusterFacts) -> list[str]:
+    """Describe what could not be read."""
+    missed = [text for name, text in _WITHOUT.items() if name in facts.unread]
+    return [f"the forecast ignores what could not be read: {', '.join(missed)}"] if missed else []
+
+
+def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
+    """Apply kubectl's rules. Whether DaemonSets may be ignored is left to the drain."""
+    missing: Mapping[tuple[str, str], str] = defaultdict(str)
+    rules = replace(flags.rules(), ignore_daemonsets=True)
+    return judge(pod, rules, missing=missing, budgets=lookup.budgets_of(pod), now=lookup.facts.now)
+
+
+def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
+    """Yield the pods that should have terminated a while ago, and for which the drain waits."""
+    for pod in lookup.facts.pods:
+        if pod.deleting_since is not None and pod.node in nodes:
+            late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _LATE_S
+            if late and not _stays(_judge(lookup, pod, flags)):
+                yield pod
+
+
+def _stays(judged: PodVerdict) -> bool:
+    return judged.outcome is PodAction.LEAVE
+
+
+def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
+    """Return how the drain makes the pod leave."""
+    workload, mode = lookup.workload(pod), rules.mode(pod)
+    if flags.wait_for_jobs_s and runs_job(pod):
+        return Removal.FINISHES
+    if pod.controller is None and not pod.move:
+        return Removal.DELETED
+    # Saved files lack the managedFields that `pinned` comes from.
+    if pod.pinned or (workload and workload.node):
+        return Removal.RETURNS
+    may_move = mode is not MoveFirst.NEVER and not rules.obstacle(pod)
+    if may_move and mode is MoveFirst.ALWAYS:
+        return Removal.MOVES_OR_STAYS
+    if pod.responders and flags.eviction_requests and not flags.disable_eviction and not pod.move:
+        return Removal.ASKED
+    return Removal.MOVES_FIRST if may_move else Removal.EVICTED
+
+
+def _by_application(fates: Fates, simulation: Iterable[Departure], judged: Mapping[str, PodVerdict]) -> _ByApplication:
+    departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
+    for departure in simulation:
+        departures[application(departure.pod)].append(departure)
+    return {
+        identity: [_refused(fate, judged[fate.name]) for fate in fates.of(identity, own)]
+        for identity, own in departures.items()
+    }
+
+
+def _refused(fate: Fate, judged: PodVerdict) -> Fate:
+    """Add why the drain refuses the pod by kubectl's rules. `--accept` does not override these."""
+    if judged.outcome is not PodAction.REFUSE:
+        return fate
+    fate = replace(fate, refusals=judged.reasons)
+    if blocker := next((reason for reason in judged.reasons if reason.remedy), None):
+        return replace(fate, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
+    return fate
+
+
+def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> None:
+    """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
+    users = {
+        volume.name: pod
+        for node in removed
+        for pod in lookup.pods_on.get(node, ())
+        for volume in lookup.volumes_of(pod)
+    }
+    # Source: Kubernetes documentation, "Generic ephemeral volumes": the PVC is named POD-VOLUME.
+    ephemeral = {
+        f"{pod.key}-{name}"
+        for node in removed
+        for pod in lookup.pods_on.get(node, ())
+        for name in pod.ephemeral_volumes
+    }
+    for volume in lookup.facts.volumes if removed else ():
+        if volume.claim in ephemeral:
+            continue
+        user = users.get(volume.name)
+        # Without node affinity, a directory is on the node of the pod that uses it.
+        loose = user.node if user and volume.directory and volume.node_terms is None and not volume.shared else ""
+        if not volume.claim or (node := lookup.disk_of(volume) or loose) not in removed:
+            continue
+        namespace, _, claim = volume.claim.partition("/")
+        identity = application(user) if user else ApplicationKey(namespace, "PersistentVolumeClaim", claim)
+        what = f"its PVC {claim}" if user else "this PVC"
+        why = f"the data of {what} is on a local disk of {node}, which is being removed"
+        remedy = "copy the data to a volume on another node first"
+        fate = Fate(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
+        found[identity] = [fate, *(each for each in found[identity] if each.name != fate.name or each.refusals)]
+
+
+def _application(identity: ApplicationKey, fates: Iterable[Fate], despite: Sequence[str]) -> ApplicationForecast:
+    """Return the forecast of a workload, with the worst fate of each pod: a pod may have to leave several nodes."""
+    by_pod: dict[str, list[Fate]] = defaultdict(list)
+    for fate in fates:
+        by_pod[fate.name].append(fate)
+    every = [fate for own in by_pod.values() for fate in own]
+    named = f"{identity.namespace}/{identity.name}" in despite
+    accepted = named or all(fate.stops in despite for fate in every if fate.stops)
+    each = (replace(worst(own), refusals=own[-1].refusals) for _, own in sorted(by_pod.items()))
+    return ApplicationForecast(identity, tuple(each), accepted)

@@ -1,0 +1,187 @@
+"""What a forecast is made from, and what it says. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import TypeVar
+
+from orchestrator.kube.admission import Refusal
+from orchestrator.kube.model import (
+    Budget,
+    Deployment,
+    Node,
+    PersistentVolume,
+    Pod,
+    PolicySelector,
+    Service,
+    Webhook,
+    Workload,
+)
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.eviction.filters import Reason
+from orchestrator.maintenance.eviction.handling import Handling
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFacts:
+    """A cluster at one moment."""
+
+    nodes: tuple[Node, ...]
+    pods: tuple[Pod, ...]
+    budgets: tuple[Budget, ...] = ()
+    workloads: tuple[Workload, ...] = ()
+    deployments: tuple[Deployment, ...] = ()
+    services: tuple[Service, ...] = ()
+    volumes: tuple[PersistentVolume, ...] = ()
+    webhooks: tuple[Webhook, ...] = ()
+    namespaces: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # the labels of each
+    autoscaled: bool = False  # the Cluster Autoscaler runs
+    unread: frozenset[str] = frozenset()  # the fields that are empty because they could not be read
+    now: float = 0.0
+    policies: tuple[PolicySelector, ...] = ()
+    policy_engines: tuple[str, ...] = ()  # what else identifies pods by their labels
+    #: The workloads whose dry run was refused: of the label change, and of a new pod.
+    refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
+    refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStage:
+    """What a command does to nodes at the same time, in the order of the fields. Each field lists node names."""
+
+    replaced: tuple[str, ...] = ()  # a new node like each of these joins
+    cordoned: tuple[str, ...] = ()
+    drained: tuple[str, ...] = ()
+    back: tuple[str, ...] = ()  # in service again
+    removed: tuple[str, ...] = ()
+
+    def among(self, nodes: Container[str]) -> NodeStage:
+        """Return the stage without other nodes than these."""
+        lists = (self.replaced, self.cordoned, self.drained, self.back, self.removed)
+        return NodeStage(*(tuple(node for node in names if node in nodes) for names in lists))
+
+
+class Verdict(StrEnum):
+    """What happens to a workload, the worst first."""
+
+    LOST = "lost"
+    NEVER = "never"
+    UNKNOWN = "unknown"
+    WAITS = "waits"
+    DOWN = "down meanwhile"
+    MOVES = "moves"
+    STAYS = "stays"
+
+    @property
+    def rank(self) -> int:
+        """The place in this order."""
+        return _RANKS[self]
+
+    @property
+    def shown(self) -> str:
+        """The word on screens. The values are those of `-o json`, and never change."""
+        return _SHOWN[self]
+
+
+_RANKS = {verdict: rank for rank, verdict in enumerate(Verdict)}
+_SHOWN = {
+    Verdict.LOST: "data loss",
+    Verdict.NEVER: "blocked",
+    Verdict.UNKNOWN: "unknown",
+    Verdict.WAITS: "delayed",
+    Verdict.DOWN: "downtime",
+    Verdict.MOVES: "rescheduled",
+    Verdict.STAYS: "stays",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Fate:
+    """What happens to one pod, or to a volume that no pod uses."""
+
+    name: str  # `namespace/name`
+    node: str
+    verdict: Verdict
+    why: str
+    remedy: str = ""
+    gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
+    rounds: int = 0  # in how many rounds its PDB lets the pods of this node go; 0 without a PDB
+    stops: Verdict | None = None  # commands refuse to start, unless the user accepts this verdict or the workload
+    refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
+    pending: bool = False  # its new pod cannot be scheduled, at least for a while
+    leaves_data: bool = False  # its new pod starts without the data that it wrote to a hostPath volume
+    shut_out: bool = False  # cordons, taints and node selectors alone keep its new pod off all nodes
+    lacks: tuple[str, ...] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
+    given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
+    hangs: bool = False  # no new pod runs until the lost node is back or `node lost` fences it
+    returns: bool = False  # the pod, or its new pod, runs on the lost node when that is back
+
+
+F = TypeVar("F", bound=Fate)
+
+
+def worst(fates: Iterable[F]) -> F:
+    """Return the most important fate: the first that stops a command, else the first with the worst verdict."""
+    return min(fates, key=lambda f: (f.stops is None, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds))
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationForecast:
+    """What happens to a workload."""
+
+    identity: ApplicationKey
+    fates: tuple[Fate, ...]  # of its pods on the nodes
+    accepted: bool = False  # the user has accepted everything that would block a command
+
+    @property
+    def name(self) -> str:
+        """`namespace/name`, as in `--accept ApplicationsAtRisk=`."""
+        return f"{self.identity.namespace}/{self.identity.name}"
+
+    @property
+    def fate(self) -> Fate:
+        """The most important fate of its pods."""
+        return worst(self.fates)
+
+    @property
+    def stops(self) -> bool:
+        """Whether it blocks a command until the user accepts the risk."""
+        return not self.accepted and any(fate.stops for fate in self.fates)
+
+    @property
+    def refusals(self) -> tuple[Reason, ...]:
+        """Why a drain refuses its pods by kubectl's rules."""
+        return tuple(dict.fromkeys(reason for fate in self.fates for reason in fate.refusals))
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        """The flags that would let a command continue, for `-o json`. Scripts rely on the spelling `--despite`."""
+        kubectl = dict.fromkeys(reason.flag for reason in self.refusals if reason.flag)
+        return (*kubectl, *([f"--despite {self.name}"] if self.stops else []))
+
+
+@dataclass(frozen=True, slots=True)
+class NodeForecast:
+    """What happens to all workloads that have pods or volumes on the nodes, the worst first."""
+
+    nodes: tuple[str, ...]
+    applications: tuple[ApplicationForecast, ...]
+    notes: tuple[str, ...] = ()
+    #: What the drain does with each pod that leaves, by the node and the key of the pod.
+    handlings: Mapping[str, Mapping[str, Handling]] = field(default_factory=dict)
+
+    @classmethod
+    def of(
+        cls, nodes: Iterable[str], applications: Iterable[ApplicationForecast], notes: Iterable[str] = ()
+    ) -> NodeForecast:
+        """Return the forecast, with its workloads in order."""
+        return cls(
+            tuple(nodes), tuple(sorted(applications, key=lambda a: (a.fate.verdict.rank, a.identity))), (*notes,)
+        )
+
+    @property
+    def refused(self) -> bool:
+        """Whether the command would stop before it changes anything."""
+        return any(application.stops or application.refusals for application in self.applications)

@@ -1,0 +1,75 @@
+"""Turn the simulations of a forecast into instructions for the drain. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from orchestrator.maintenance.eviction.handling import Handling, Obstacle
+from orchestrator.maintenance.eviction.params import MoveFirst
+from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
+from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.moves import MoveRules
+from orchestrator.maintenance.forecast.simulations import Departure, Removal
+
+_NO_NODE = Obstacle("no other node can run it")
+_NO_SURGE = Obstacle("no other node has room for an extra pod")
+
+
+def handlings(
+    lookup: Lookup, rules: MoveRules, simulations: Iterable[Sequence[Departure]]
+) -> dict[str, dict[str, Handling]]:
+    """Return the handling of each pod that leaves, by node and key. A pod moves if it does in any simulation."""
+    tried: dict[tuple[str, str], list[Departure]] = defaultdict(list)
+    for simulation in simulations:
+        for departure in simulation:
+            tried[departure.node, departure.pod.key].append(departure)
+    found: dict[str, dict[str, Handling]] = defaultdict(dict)
+    autoscaled = has_autoscaler(lookup.facts)
+    for (node, key), departures in tried.items():
+        found[node][key] = _handling(lookup, rules, departures, autoscaled=autoscaled)
+    return dict(found)
+
+
+def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:
+    """Return why a pod does not move first although the flags ask for it and it would help."""
+    mode = rules.mode(departure.pod)
+    if mode is MoveFirst.NEVER or not (departure.needs_move or mode is MoveFirst.ALWAYS):
+        return None
+    if departure.no_surge:
+        return _NO_NODE if departure.unfit else _NO_SURGE
+    return rules.obstacle(departure.pod)
+
+
+def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool) -> Handling:
+    def awaits_node(departure: Departure) -> bool:
+        return autoscaled and departure.unfit is not None and may_add_node(departure.unfit)
+
+    pod, removal = departures[0].pod, departures[0].removal
+    has_room = any(each.unfit is None or awaits_node(each) for each in departures)
+    futile = rules.accepts_refusal(pod)
+    moves_first = any(each.tries_move and (not each.no_surge or awaits_node(each)) for each in departures)
+    mode = rules.mode(pod)
+    required, obstacle = mode is MoveFirst.ALWAYS, None if moves_first else obstacle_of(rules, departures[0])
+    abrupt = rules.exits_in_service(pod)
+    if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS):
+        return Handling(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
+    services, (labels, _) = lookup.services_of(pod), rules.service_labels(pod)
+    # Leaving the Services helps only if other pods take the connections.
+    others_serve = moves_first or not any(each.alone for each in departures)
+    safe = bool(labels) and rules.may_leave_services(pod, labels, replaced=moves_first)
+    return Handling(
+        has_room,
+        futile,
+        moves_first,
+        required,
+        obstacle,
+        service_labels=labels if others_serve and safe else {},
+        in_service=bool(services),
+        abrupt=abrupt,
+        headless=any(service.headless for service in services),
+        deployment=lookup.deployment(pod),
+        start_s=lookup.start_s(application(pod)),
+        autoscaled=autoscaled,
+        despite=rules.despite(pod),
+    )

@@ -1,0 +1,218 @@
+"""Decide whether a move, or a change of a pod's Service labels, is known to be safe. Pure.
+
+A move must do nothing that the workload's own rollout would not do. Anything in doubt is evicted as kubectl would.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+from orchestrator.kube.admission import Refusal, RefusedBy
+from orchestrator.kube.model import Deployment, Pod, StorageKind
+from orchestrator.kube.scheduling import HOSTNAME
+from orchestrator.maintenance.eviction.handling import Obstacle
+from orchestrator.maintenance.eviction.moved_pods import (
+    AWAY,
+    HASH_LABEL,
+    deployment_of,
+    lost_service_labels,
+    original_labels,
+    serves,
+    without_hash,
+)
+from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst, parse_exceptions
+from orchestrator.maintenance.eviction.placement import may_return
+from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.text import names, shorten
+
+#: The longest message of the API server in a reason.
+SENTENCE = 120
+#: Fields of `ClusterFacts` without which a move is not known to be safe.
+_NEEDED = {"workloads": "the other controllers", "services": "the Services"}
+
+
+class MoveRules:
+    """Judges the pods of Deployments by the facts of a cluster and the flags of a drain."""
+
+    def __init__(self, lookup: Lookup, flags: DrainParams) -> None:
+        self._lookup = lookup
+        self._facts = lookup.facts
+        self._flags = flags
+        self._exceptions = parse_exceptions(flags.move_first_of)
+        self._obstacles: dict[str, Obstacle | None] = {}  # by the key of the pod
+
+    def mode(self, pod: Pod) -> MoveFirst:
+        """Return what the flags ask for. A pod that an earlier run began to move continues in any case."""
+        flags, name = self._flags, deployment_of(pod)
+        if not name or not serves(pod):
+            return MoveFirst.NEVER
+        mode = self._exceptions.get(f"{pod.namespace}/{name}") or MoveFirst(flags.move_first or MoveFirst.NEVER)
+        # With a selector for pods, the drain would lose sight of a pod whose labels change.
+        if flags.pod_selector or (mode is MoveFirst.AUTO and not flags.replacement_timeout_s):
+            mode = MoveFirst.NEVER
+        return MoveFirst.AUTO if pod.move and mode is MoveFirst.NEVER else mode
+
+    def obstacle(self, pod: Pod) -> Obstacle | None:
+        """Return why a pod of a Deployment must not move first; None if it may."""
+        if pod.key not in self._obstacles:
+            self._obstacles[pod.key] = self._first_obstacle(pod, without_hash(pod))
+        return self._obstacles[pod.key]
+
+    def may_leave_services(self, pod: Pod, labels: Mapping[str, str], *, replaced: bool) -> bool:
+        """Return whether a pod may have these labels changed. Unless it is `replaced`, that starts its replacement."""
+        # The pod would keep its replacement out of its zone. If it is gone before it has its labels back, the scheduler
+        # does not retry for 5 minutes. Source: kube-scheduler, `plugins/interpodaffinity`, isSchedulableAfterPodChange.
+        if not replaced and any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity):
+            return False
+        return self._first_obstacle(pod, without_hash(pod) | dict.fromkeys(labels, AWAY)) is None
+
+    def _first_obstacle(self, pod: Pod, labels: Mapping[str, str]) -> Obstacle | None:
+        accepts_risks = self.mode(pod) is MoveFirst.ALWAYS
+        return next((each for each in self._all_obstacles(pod, labels) if not (each.risk and accepts_risks)), None)
+
+    def _all_obstacles(self, pod: Pod, labels: Mapping[str, str]) -> Iterator[Obstacle]:
+        """Yield the reasons not to start a replacement while the pod runs with these `labels`."""
+        deployment = self._lookup.deployment(pod)
+        if deployment is None:
+            unread = "deployments" in self._facts.unread
+            yield Obstacle(f"its Deployment {'could not be read' if unread else 'does not exist'}", refused=unread)
+        elif not pod.move:
+            yield from map(Obstacle, self._of_deployment(deployment))
+            yield from map(Obstacle, self._of_node(pod))
+            yield from map(Obstacle, self._of_selectors(pod))
+            yield from self._of_admission(pod)
+            yield from (Obstacle(why, risk=True) for why in self._risks(pod, deployment, labels))
+            for field, what in _NEEDED.items():
+                if field in self._facts.unread:
+                    yield Obstacle(f"{what} could not be read", risk=True, refused=True)
+
+    def _of_deployment(self, deployment: Deployment) -> Iterator[str]:
+        if deployment.strategy != "RollingUpdate":
+            yield f"its strategy is {deployment.strategy}"
+        if deployment.max_surge < 1:
+            yield "its maxSurge is 0"
+        if deployment.pods - deployment.replicas >= deployment.max_surge:
+            yield "a rollout is already using its maxSurge"
+
+    def _of_node(self, pod: Pod) -> Iterator[str]:
+        """Yield what ties the pod to its node."""
+        for claim in pod.claims:
+            volume = self._lookup.volumes.get(f"{pod.namespace}/{claim}")
+            if volume is None or not volume.shared:
+                yield f"only one node can mount its volume {claim}"
+        for storage in pod.storage:
+            if storage.kind is StorageKind.DISK:
+                yield f"only one node can mount its volume {storage.name}"
+        if pod.scheduling.ports:
+            yield "it uses a host port"
+        if pod.pinned:
+            yield "its template sets spec.nodeName"
+        if may_return(pod):
+            yield "it tolerates the cordon"
+
+    def _of_selectors(self, pod: Pod) -> Iterator[str]:
+        """Yield who would notice that the pod loses its hash."""
+        lookup, labels = self._lookup, without_hash(pod)
+        if any(HASH_LABEL in service.selector for service in lookup.services_of(pod)):
+            yield f"a Service selects it by {HASH_LABEL}"
+        for budget in lookup.budgets_of(pod):
+            if budget.selector and not budget.selector.holds(labels):
+                yield f"PDB {budget.name} selects it by {HASH_LABEL}"
+        if policy := self._policy_noticing(pod, HASH_LABEL, labels):
+            yield f"NetworkPolicy {policy} selects it by {HASH_LABEL}"
+        # Source: `pkg/controller/controller_ref_manager.go`: a controller adopts each pod that matches its selector
+        # and has no controller. It then deletes the pod, or one of its own.
+        for workload in lookup.adopters(pod.namespace, labels):
+            yield f"{workload.kind} {workload.name} would adopt it, because their selectors overlap"
+
+    def _of_admission(self, pod: Pod) -> Iterator[Obstacle]:
+        """Yield what the dry runs have found."""
+        if refusal := self._facts.refused_moves.get(application(pod)):
+            if refusal.by is RefusedBy.RBAC:
+                yield Obstacle(f"you are not allowed to patch pods in {pod.namespace}", risk=True, refused=True)
+            else:
+                yield Obstacle(f"changing its labels was denied: {shorten(refusal.message, SENTENCE)}", refused=True)
+        if (refusal := self._facts.refused_pods.get(application(pod))) and refusal.by is RefusedBy.QUOTA:
+            yield Obstacle("a ResourceQuota has no room for an extra pod")
+        if self.accepts_refusal(pod):
+            yield Obstacle("its new pod would be rejected")
+
+    def _risks(self, pod: Pod, deployment: Deployment, labels: Mapping[str, str]) -> Iterator[str]:
+        """Yield the harm that a move could do, and an eviction does not."""
+        for path in self._lookup.host_paths(pod):
+            yield f"it writes to {path} on its node"
+        for storage in pod.storage:
+            if deployment.replicas == 1 and storage.kind in (StorageKind.CLAIM, StorageKind.SHARE):
+                yield f"two pods would write to its volume {storage.name}"
+        # The scheduler counts the old pod, and so avoids its zone. Nothing moves the new pod back afterwards. The old
+        # pod's own node is cordoned, so a rule about nodes is not affected.
+        # Source: https://github.com/kubernetes/kubernetes/issues/122909
+        for term in pod.scheduling.apart:
+            if term.topology_key == HOSTNAME or term.selector is None or not term.selector.holds(labels):
+                continue
+            if len(self._lookup.group(term.topology_key, (term,), pod).pods) > 1:
+                yield f"its spread over {term.topology_key} could get worse"
+
+    def refusal_of_new_pod(self, pod: Pod) -> Refusal | None:
+        """Return why the API server would not admit the pod's replacement, even after the eviction."""
+        refusal = self._facts.refused_pods.get(application(pod))
+        return refusal if refusal and refusal.outlasts_old_pod else None
+
+    def accepts_refusal(self, pod: Pod) -> bool:
+        """Return whether the pod's replacement is certain to be refused, and the user accepts that."""
+        refusal = self.refusal_of_new_pod(pod)
+        return refusal is not None and refusal.by is RefusedBy.KUBERNETES and self.despite(pod)
+
+    def despite(self, pod: Pod) -> bool:
+        """Return whether the user accepts that the pod's workload does not come back."""
+        return not {"never", f"{pod.namespace}/{application(pod).name}"}.isdisjoint(self._flags.despite)
+
+    # ---- the labels of Services --------------------------------------------------------------------------------------
+
+    def exits_in_service(self, pod: Pod) -> bool:
+        """Return whether the pod is in a Service without a preStop hook. False if the flags ask for plain evictions."""
+        plain = self._flags.move_first in ("", MoveFirst.NEVER)
+        return not plain and not pod.pre_stop and bool(self._lookup.services_of(pod))
+
+    def service_labels(self, pod: Pod) -> tuple[dict[str, str], str]:
+        """Return the fewest labels without which no Service selects the pod; or no labels, and why they have to stay.
+
+        Both are empty if the pod does not need to leave its Services: it has none, or a preStop hook.
+        """
+        if changed := lost_service_labels(pod):
+            return changed, ""  # by a run that was killed
+        services = self._lookup.services_of(pod)
+        if pod.pre_stop or not services:
+            return {}, ""
+        # Source: KEP-1669: such a node drops connections unless it has a pod, even a terminating one.
+        if any(service.local for service in services):
+            return {}, "its Service's traffic policy is Local"
+        if {"policies", "policy_engines"} & self._facts.unread:
+            return {}, "the network policies could not be read"
+        if engines := self._facts.policy_engines:
+            return {}, f"{names(engines, 2)} may depend on its labels"
+        return self._fewest_labels(pod, [service.selector for service in services])
+
+    def _fewest_labels(self, pod: Pod, selectors: list[Mapping[str, str]]) -> tuple[dict[str, str], str]:
+        current, chosen = original_labels(pod), {}
+        while selectors:
+            uses = Counter(key for selector in selectors for key in selector if key != HASH_LABEL)
+            policies = {key: self._policy_noticing(pod, key, current | {key: AWAY}) for key in sorted(uses)}
+            free = [key for key, policy in policies.items() if not policy]
+            if not policies:
+                return {}, f"a Service selects it by {HASH_LABEL}"
+            if not free:
+                return {}, f"NetworkPolicy {next(iter(policies.values()))} depends on its labels"
+            key = max(free, key=uses.__getitem__)
+            chosen[key] = current[key]
+            selectors = [selector for selector in selectors if key not in selector]
+        return chosen, ""
+
+    def _policy_noticing(self, pod: Pod, key: str, changed: Mapping[str, str]) -> str:
+        """Return a NetworkPolicy that treats the pod differently if the label `key` changes like this; "" if none."""
+        before = original_labels(pod)
+        for each in self._lookup.policies_about(key, pod.namespace):
+            if each.selector.holds(before) != each.selector.holds(changed):
+                return each.policy
+        return ""

@@ -1,0 +1,149 @@
+"""Forecast what happens, and when, if nodes lose power. Pure.
+
+Source: Kubernetes, "Taints and Tolerations", "Taint based Evictions". See also `docs/how-to/node-down.md`.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.kube import rancher
+from orchestrator.kube.model import Node, Pod, Taint
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE
+from orchestrator.maintenance.forecast.drains import unread_notes
+from orchestrator.maintenance.forecast.facts import (
+    ApplicationForecast,
+    ClusterFacts,
+    Fate,
+    NodeForecast,
+    NodeStage,
+    Verdict,
+)
+from orchestrator.maintenance.forecast.fates import agree, job_fails, no_node, why_unpredictable
+from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
+from orchestrator.output.text import ago
+
+#: Until a silent node counts as not ready. Source: `--node-monitor-grace-period`: 50 s since Kubernetes 1.32.
+NOTICED_S = 50.0
+_UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
+
+
+def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False) -> NodeForecast:
+    """Forecast the loss of nodes: without help, or with `fenced` after `orchestrator node lost`."""
+    lost = set(nodes)
+    lookup = Lookup(replace(facts, nodes=tuple(replace(n, ready=False) if n.name in lost else n for n in facts.nodes)))
+    pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ())]
+    loss = _Loss(lookup, lost, fenced=fenced)
+    known = {pod.key: loss.without_new_pod(pod) for pod in pods}
+    removals = {key: Removal.EVICTED for key, fate in known.items() if fate is None}
+    simulations: list[dict[ApplicationKey, list[Fate]]] = []
+    for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
+        simulations.append(defaultdict(list))
+        for departure in simulation:
+            simulations[-1][application(departure.pod)].append(loss.with_new_pod(departure))
+    found: dict[ApplicationKey, list[Fate]] = defaultdict(list, agree(simulations))
+    for pod in pods:
+        if fate := known[pod.key]:
+            found[application(pod)].append(fate)
+    applications = (ApplicationForecast(key, tuple(sorted(own, key=lambda f: f.name))) for key, own in found.items())
+    return NodeForecast.of(nodes, applications, (*_notes(facts, lost), *unread_notes(facts)))
+
+
+def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
+    planes = [node for node in facts.nodes if node.control_plane]
+    members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]
+
+    def left(nodes: Sequence[Node]) -> int:
+        return sum(node.ready and node.name not in lost for node in nodes)
+
+    then = "the API is down, and no pod is replaced until it is back"
+    if any(node.name in lost for node in members) and 2 * left(members) <= len(members):
+        yield f"{left(members)} of {len(members)} etcd members are left: {then}"
+    elif any(node.name in lost for node in planes) and 2 * left(planes) <= (0 if members else len(planes)):
+        maybe = ": " if members else ". If etcd runs on them, "
+        yield f"{left(planes)} of {len(planes)} control plane nodes are left{maybe}{then}"
+
+
+class _Loss:
+    """Judges the pods of lost nodes."""
+
+    def __init__(self, lookup: Lookup, lost: set[str], *, fenced: bool) -> None:
+        self._lookup = lookup
+        self._lost = lost
+        self._fenced = fenced
+
+    def _given_up_s(self, pod: Pod) -> float | None:
+        """Return when Kubernetes deletes the pod; None if it never does."""
+        # Source: `pkg/controller/tainteviction`: the first toleration that matches the taint counts.
+        taint, noticed_s = (OUT_OF_SERVICE, 0.0) if self._fenced else (_UNREACHABLE, NOTICED_S)
+        toleration = next((each for each in pod.tolerations if each.covers(taint)), None)
+        if pod.mirror or (toleration and toleration.seconds is None):
+            return None
+        return noticed_s + max(0, (toleration.seconds if toleration else 0) or 0)
+
+    def _fate(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
+        return Fate(pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod))
+
+    def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
+        return replace(self._fate(pod, verdict, why, remedy), returns=True)
+
+    def _serves_elsewhere(self, pod: Pod) -> bool:
+        return any(other.ready and other.node not in self._lost for other in self._lookup.members[application(pod)])
+
+    def without_new_pod(self, pod: Pod) -> Fate | None:
+        """Return the fate of a pod that gets no new pod on another node; None if it gets one."""
+        lookup, identity, workload = self._lookup, application(pod), self._lookup.workload(pod)
+        if pod.mirror or identity.kind == "DaemonSet":
+            what = "static pod" if pod.mirror else "DaemonSet pod"
+            return self._returning(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
+        if self._given_up_s(pod) is None or (workload and workload.node):
+            why = "it is bound to the node, and restarts when the node is back"
+            return self._returning(pod, Verdict.DOWN, why)
+        if identity.kind == "Pod":
+            return self._fate(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
+        together = sum(other.node in self._lost for other in lookup.members[identity])
+        if rule := job_fails(lookup, pod, together, disrupted=True):
+            return self._fate(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
+        if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):
+            return self._returning(pod, Verdict.DOWN, f"its volume is on {pod.node}: down until the node is back")
+        return None if self._fenced else self._hangs(pod)
+
+    def _hangs(self, pod: Pod) -> Fate | None:
+        """Return the fate of a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
+        workload, shared = self._lookup.workload(pod), {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
+        reasons = {
+            "a StatefulSet starts no new pod while the old one may still be running": application(pod).kind
+            == "StatefulSet",
+            "its Job starts no new pod while the old one may still be running": workload
+            and workload.job
+            and not workload.job.replaces_early,
+            "its new pod waits for a volume that is still attached to the node": any(
+                f"{pod.namespace}/{claim}" not in shared for claim in pod.claims
+            )
+            and self._lookup.nodes[pod.node].attached_volumes,
+        }
+        why = next((why for why, applies in reasons.items() if applies), "")
+        if not why:
+            return None
+        verdict = Verdict.WAITS if self._serves_elsewhere(pod) else Verdict.DOWN
+        fence = suggest.orchestrator("node lost", pod.node, "--fenced")
+        return replace(self._fate(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}"), hangs=True)
+
+    def with_new_pod(self, departure: Departure) -> Fate:
+        """Return the fate of a pod that its controller replaces."""
+        pod = departure.pod
+        if why := why_unpredictable(self._lookup, pod, departure.unfit):
+            return self._fate(pod, Verdict.UNKNOWN, why)
+        if departure.unfit:
+            return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
+        gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(application(pod)) or 0.0)
+        when = "immediately" if self._fenced else f"after about {ago(round(gap_s / 60) * 60 if gap_s > 120 else gap_s)}"
+        if self._serves_elsewhere(pod) or not pod.ready or application(pod).kind == "Job":
+            return replace(self._fate(pod, Verdict.MOVES, f"a new pod starts on another node {when}"), gap_s=gap_s)
+        why = f"it has no Ready pod on another node; a new one starts {when}"
+        return replace(self._fate(pod, Verdict.DOWN, why), gap_s=gap_s)

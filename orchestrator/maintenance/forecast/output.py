@@ -1,0 +1,193 @@
+"""A forecast as text and as a document."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from orchestrator.accepting import accept_flag
+from orchestrator.engine.plan import Blocked
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, Verdict
+from orchestrator.maintenance.forecast.node_loss import NOTICED_S
+from orchestrator.output.text import columns, count, wrapped
+from orchestrator.text import elapsed, names
+
+#: How many workloads an error lists, and how many a hint accepts by name.
+_MOST_LISTED, _MOST_ACCEPTED = 10, 5
+#: The minimum width of the column of reasons.
+_REASON = 32
+#: Event -> the verb in the first line, and the noun in the last.
+_EVENTS = {
+    "drain": ("draining", "drain"),
+    "reboot": ("rebooting", "reboot"),
+    "remove": ("removing", "removal"),
+    "lost": ("losing", "loss"),
+}
+#: Verdicts whose usual word does not read well after a number.
+_COUNTED = {Verdict.LOST: "with data loss", Verdict.DOWN: "with downtime", Verdict.STAYS: "left in place"}
+
+
+def _why(application: ApplicationForecast) -> str:
+    """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
+    fate = application.fate
+    more = [
+        r.text for r in application.refusals if r.flag and not (r.flag == "--force" and fate.verdict is Verdict.LOST)
+    ]
+    return "; ".join([fate.why, *more])
+
+
+def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
+    """Return the flags that accept these workloads: by name, or by verdict if there are many."""
+    if len(stopping) <= _MOST_ACCEPTED:
+        workloads = ",".join(dict.fromkeys(each.name for each in stopping))
+        return [accept_flag(AT_RISK, workloads)] if workloads else []
+    verdicts = {fate.stops for each in stopping for fate in each.fates if fate.stops}
+    return sorted(accept_flag(AT_RISK, verdict.shown.replace(" ", "-")) for verdict in verdicts)
+
+
+def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
+    """Return each hint once, with the workloads that it applies to."""
+    found: dict[str, list[str]] = defaultdict(list)
+    for each in applications:
+        if each.fate.remedy:
+            found[each.fate.remedy].append(each.name)
+    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MOST_LISTED]
+
+
+def blocked(forecast: NodeForecast) -> Blocked:
+    """Return the refusal of a command that would hang, leave a workload down, or lose data."""
+    stopping = [each for each in forecast.applications if each.stops]
+    verdicts = {fate.stops for each in stopping for fate in each.fates}
+    at_risk = f"{count(len(stopping), 'workload')} {'is' if len(stopping) == 1 else 'are'} at risk"
+    lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
+    lines += [f"  {each.name} ({each.fate.verdict.shown}): {each.fate.why}" for each in stopping[:_MOST_LISTED]]
+    if len(stopping) > _MOST_LISTED:
+        lines.append(f"  and {len(stopping) - _MOST_LISTED} more")
+    risks = {Verdict.NEVER: "the drain may hang or leave pods down", Verdict.LOST: "data is lost"}
+    effect = ", and ".join(risk for verdict, risk in risks.items() if verdict in verdicts)
+    hints = [*_remedies(stopping), f"--accept starts anyway, but {effect}"]
+    return Blocked("\n".join(lines), "\n".join(hints), with_flags=tuple(_accept_flags(stopping)))
+
+
+def refusal(forecast: NodeForecast) -> tuple[str, str]:
+    """Return the message and the hint of `blocked` for a finding, which has no command line to add flags to."""
+    stopping = [each for each in forecast.applications if each.stops]
+    hints = [*_remedies(stopping), f"to continue anyway, add `{' '.join(_accept_flags(stopping))}`"]
+    return blocked(forecast).why, "\n".join(hints)
+
+
+def text(forecast: NodeForecast, event: str, *, pods: bool, width: int | None = None) -> str:
+    """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped."""
+    counts = Counter(each.fate.verdict for each in forecast.applications)
+    summary = ", ".join(f"{number} {_COUNTED.get(verdict, verdict.shown)}" for verdict, number in counts.items())
+    verb, noun = _EVENTS[event]
+    parts = [
+        _lines(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
+        _table([*_rows(forecast, pods=pods)], width) if counts else [],
+        _timeline(forecast, width) if event == "lost" else [],
+        [line for remedy in _remedies(forecast.applications) for line in _lines(f"hint: {remedy}", 2, width)],
+        [line for note in forecast.notes for line in _lines(f"note: {note}", 2, width)],
+        _conclusion(forecast, noun) if counts and event != "lost" else [],
+    ]
+    return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def _table(rows: Sequence[tuple[str, str, str, str]], width: int | None) -> list[str]:
+    """Return the rows as a table. If long names leave too little room, each reason goes below its name."""
+    header = "IMPACT", "WORKLOAD", "PODS", "REASON"
+    taken = sum(max(len(row[column]) for row in (header, *rows)) + 2 for column in range(3))
+    if width is None or taken + _REASON <= width:
+        return columns(header, rows, width, wide=width is None)
+    lines = []
+    for verdict, name, pods, why in rows:
+        lines.append(f"{verdict}: {name.strip()}" + (f", {count(int(pods), 'pod')}" if pods else ""))
+        lines += _lines(f"    {why}", 4, width)
+    return lines
+
+
+def _lines(text: str, indent: int, width: int | None) -> list[str]:
+    """Wrap a text for a terminal. In a pipe it stays one line."""
+    return wrapped(text, indent) if width else [text]
+
+
+def _rows(forecast: NodeForecast, *, pods: bool) -> Iterator[tuple[str, str, str, str]]:
+    for each in forecast.applications:
+        yield each.fate.verdict.shown, each.name, str(len(each.fates)), _why(each)
+        for fate in each.fates if pods else ():
+            yield f"  {fate.verdict.shown}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
+
+
+def _conclusion(forecast: NodeForecast, noun: str) -> list[str]:
+    """Return whether the command would start, and which flags it needs."""
+    if not forecast.refused:
+        return [f"The {noun} would not be refused."]
+    kubectl_flags = sorted({reason.flag for each in forecast.applications for reason in each.refusals})
+    if "" in kubectl_flags:
+        return [f"The {noun} would be refused, and no flag overrides that."]
+    flags = [*kubectl_flags, *_accept_flags([each for each in forecast.applications if each.stops])]
+    return [f"The {noun} would be refused. To accept these risks, it needs:", f"  {' '.join(flags)}"]
+
+
+def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
+    """Return what happens when, if nobody intervenes."""
+    evicted: dict[float, dict[str, None]] = defaultdict(dict)
+    for each in forecast.applications:
+        for fate in each.fates:
+            if fate.given_up_s is not None:
+                evicted[fate.given_up_s][each.name] = None
+    stuck = [each.name for each in forecast.applications if any(fate.hangs for fate in each.fates)]
+    returning = [each.name for each in forecast.applications if any(fate.returns for fate in each.fates)]
+    rows = [
+        ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
+        (elapsed(NOTICED_S), "the pods are marked not Ready and removed from their Services"),
+        *((elapsed(at), f"evicted: {names([*whose])}") for at, whose in sorted(evicted.items())),
+    ]
+    if stuck:
+        rows.append(("after that", f"stuck until the node is back or fenced: {names(stuck)}"))
+    if first := min(evicted, default=None):
+        rows.append((f"back within {elapsed(first)}", "pods restart in place; those with restartPolicy: Never fail"))
+    later = f"the node runs only {names(returning)}" if returning else "the node is empty"
+    rows.append(("back later", f"{later}; stuck pods are replaced, possibly on this node" if stuck else later))
+    return columns(("AFTER POWER LOSS", "WHAT HAPPENS"), rows, width, wide=width is None)
+
+
+def document(forecast: NodeForecast, event: str) -> dict[str, Any]:
+    """Return the document `Forecast`."""
+    return {
+        "kind": "Forecast",
+        "event": event,
+        "nodes": list(forecast.nodes),
+        "stops": forecast.refused,
+        "applications": [_application(each) for each in forecast.applications],
+        "notes": list(forecast.notes),
+    }
+
+
+def _application(each: ApplicationForecast) -> dict[str, Any]:
+    fate = each.fate
+    return {
+        "namespace": each.identity.namespace,
+        "kind": each.identity.kind,
+        "name": each.identity.name,
+        "verdict": fate.verdict.value,
+        "why": _why(each),
+        "remedy": fate.remedy or None,
+        "gapSeconds": fate.gap_s,
+        "rounds": fate.rounds or None,
+        "stops": each.stops or bool(each.refusals),
+        "flags": list(each.flags),
+        "pods": [
+            {
+                "name": f.name,
+                "node": f.node,
+                "verdict": f.verdict.value,
+                "why": f.why,
+                "givenUpSeconds": f.given_up_s,
+                "hangs": f.hangs,
+                "returns": f.returns,
+            }
+            for f in each.fates
+        ],
+    }

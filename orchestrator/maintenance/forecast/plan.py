@@ -1,0 +1,44 @@
+"""Find out from a plan, or from the arguments of `forecast`, which nodes are out of service when. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from orchestrator.engine.plan import Params, Plan, Wave
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.forecast.facts import NodeStage
+
+#: The steps by which a node joins and leaves. Their names never change, and their modules are slow to import.
+_JOIN, _REMOVE = "machine.join", "remove.node"
+
+
+def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
+    """Return a stage for each wave that changes which nodes are schedulable. New nodes replace removed ones."""
+    replaces = any(step.action == _JOIN for step in plan.steps())
+    stages = (_stage(wave, replaces=replaces) for wave in plan.waves)
+    return tuple(stage for stage in stages if stage != NodeStage())
+
+
+def _stage(wave: Wave, *, replaces: bool) -> NodeStage:
+    def nodes(kind: type[Params] | str) -> tuple[str, ...]:
+        action = kind if isinstance(kind, str) else kind.ACTION
+        return tuple(lane.node for lane in wave.lanes if any(step.action == action for step in lane.steps))
+
+    removed = nodes(_REMOVE)
+    return NodeStage(
+        removed if replaces else (), nodes(CordonParams), nodes(DrainParams), nodes(RestoreCordonStateParams), removed
+    )
+
+
+def drained(waves: Iterable[Sequence[str]], *, removed: bool = False) -> tuple[NodeStage, ...]:
+    """Return the stages of `drain` or `node remove`: all nodes are cordoned first."""
+    stages = [NodeStage(drained=(*wave,), removed=(*wave,) if removed else ()) for wave in waves]
+    return (NodeStage(cordoned=tuple(node for stage in stages for node in stage.drained)), *stages)
+
+
+def rebooted(workers: Sequence[str], at_once: int = 1, control_planes: Iterable[str] = ()) -> tuple[NodeStage, ...]:
+    """Return the stages of `reboot`: `at_once` workers at a time, then each control plane node."""
+    groups = (workers[first : first + at_once] for first in range(0, len(workers), at_once))
+    waves = (*groups, *([node] for node in control_planes))
+    return tuple(NodeStage(cordoned=(*wave,), drained=(*wave,), back=(*wave,)) for wave in waves)

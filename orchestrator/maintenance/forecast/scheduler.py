@@ -1,0 +1,330 @@
+"""Find a node for a new pod by the filters of kube-scheduler, in a cluster that changes only in memory. Pure.
+
+The filters say where a pod may run. Which of these nodes the real scheduler takes depends on scores and on chance, so
+the caller chooses. A new pod is like the pod that it replaces, and has its key.
+
+Source: kube-scheduler 1.36, `pkg/scheduler/framework/plugins`: nodeunschedulable, nodeaffinity, volumebinding,
+volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and interpodaffinity.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from orchestrator.kube.model import Pod
+from orchestrator.kube.scheduling import PodTerm, Spread
+from orchestrator.kube.selectors import Selector
+from orchestrator.maintenance.eviction.placement import CORDON, REPELLING
+from orchestrator.maintenance.forecast.lookup import Lookup, PodGroup, Tally
+
+#: Why a node cannot run a pod.
+CORDONED = "cordoned"
+NOT_READY = "not Ready"
+TAINT = "untolerated taint"
+SELECTOR = "node selector mismatch"
+VOLUME = "volume not available"
+PORT = "host port in use"
+SPREAD = "topology spread"
+AFFINITY = "pod affinity"
+ANTI_AFFINITY = "pod anti-affinity"
+INSUFFICIENT = "insufficient "
+FULL = "too many pods"
+#: Reasons that apply to almost every pod.
+CLOSED_NODES = (NOT_READY, TAINT, CORDONED)
+#: The number of pods on a node counts as a resource. Source: `status.allocatable.pods`.
+PODS = "pods"
+
+#: This many suitable nodes are enough to choose from. The real scheduler stops early in large clusters, too.
+_ENOUGH = 8
+#: The part of a request by which sums of floats may be off.
+_ROUNDING = 1e-9
+
+_Filter = Callable[[str], str]
+
+
+@dataclass(frozen=True, slots=True)
+class Unfit:
+    """Why a pod cannot be scheduled."""
+
+    reasons: Mapping[str, int]  # the number of nodes for each reason
+    preempts: bool = False  # it would fit in place of pods with a lower priority
+
+    @property
+    def lacks(self) -> tuple[str, ...]:
+        """The reasons that are a matter of room."""
+        return tuple(sorted(why for why in self.reasons if why == FULL or why.startswith(INSUFFICIENT)))
+
+    @property
+    def shut_out(self) -> bool:
+        """Whether the state, the taints and the labels of the nodes alone keep the pod off all of them."""
+        return {*self.reasons} <= {*CLOSED_NODES, SELECTOR}
+
+
+class Scheduler:
+    """The nodes of a cluster and the places of its pods, as cordons, evictions and new pods change them."""
+
+    def __init__(self, lookup: Lookup, absent: Iterable[str] = ()) -> None:
+        self._lookup = lookup
+        self._absent = set(absent)  # nodes that have yet to join, or were removed
+        self._cordoned = {node.name for node in lookup.facts.nodes if node.unschedulable}
+        self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
+        self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
+        self._free: dict[str, dict[str, float]] = {}
+        self._unfit: dict[object, Unfit] = {}  # of pods that no other pod has a rule about
+        self._domains: dict[object, Tally] = {}  # of nodes, for topology spread
+        self._tallies: dict[tuple[PodGroup, object], Tally] = {}  # of pods
+        self._counted_in: dict[str, list[Tally]] = defaultdict(list)  # key of a pod -> the tallies that have it
+        self._next = 0
+
+    # ---- changes -----------------------------------------------------------------------------------------------------
+
+    def set_cordoned(self, node: str, *, cordoned: bool) -> None:
+        """Cordon a node, or put it back as it was found."""
+        self._recount(node, -1)
+        if cordoned or self._lookup.nodes[node].unschedulable:
+            self._cordoned.add(node)
+        else:
+            self._cordoned.discard(node)
+        self._recount(node, 1)
+
+    def set_present(self, node: str, *, present: bool) -> None:
+        """Let a node join, or remove it."""
+        self._recount(node, -1)
+        (self._absent.discard if present else self._absent.add)(node)
+        self._recount(node, 1)
+
+    def _recount(self, node: str, times: int) -> None:
+        """Take a node and its pods out of all tallies before it changes (-1), or put them back afterwards (1)."""
+        self._unfit.clear()
+        if node not in self._absent:
+            of_pods = (tally for key in self._pods_on(node) for tally in self._counted_in.get(key, ()))
+            for tally in (*self._domains.values(), *of_pods):
+                tally.add(node, times)
+
+    def move(self, pod: Pod, to: str) -> None:
+        """Take the pod off its node, and put it on another one; "" for none."""
+        tallies = self._counted_in.get(pod.key, ())
+        if old := self.node_of(pod):
+            _add(self._free_on(old), pod, 1)
+            del self._pods_on(old)[pod.key]
+            for tally in tallies:
+                tally.add(old, -1)
+        if to:
+            _add(self._free_on(to), pod, -1)
+            self._pods_on(to)[pod.key] = pod
+            for tally in tallies:
+                tally.add(to, 1)
+        self._moved[pod.key] = to
+
+    def linger(self, pod: Pod, node: str) -> Callable[[], None]:
+        """Count a pod that has moved on its old node, too, until the returned function is called."""
+        tallies = tuple(self._counted_in.get(pod.key, ()))
+
+        def add(times: int) -> None:
+            for tally in tallies:
+                tally.add(node, times)
+
+        add(1)
+        return partial(add, -1)
+
+    # ---- questions ---------------------------------------------------------------------------------------------------
+
+    def node_of(self, pod: Pod) -> str:
+        """Return where the pod is now; "" for nowhere."""
+        node = self._moved.get(pod.key, pod.node)
+        return node if node in self._lookup.nodes and node not in self._absent else ""
+
+    def is_cordoned(self, node: str) -> bool:
+        """Return whether the node is cordoned now."""
+        return node in self._cordoned
+
+    def pods_on(self, node: str) -> list[Pod]:
+        """Return the pods that are on the node now."""
+        return [*self._pods_on(node).values()]
+
+    def room(self, node: str) -> float:
+        """Return the mean share of the node's CPU and memory that no pod has requested."""
+        total, free = self._lookup.nodes[node].allocatable, self._free_on(node)
+        return sum(free[name] / total[name] for name in ("cpu", "memory") if total.get(name)) / 2
+
+    def find(self, pod: Pod) -> list[str] | Unfit:
+        """Return some of the nodes that can run a new pod like this one, or why none can."""
+        if "nodes" in self._lookup.facts.unread:  # nothing is known that would keep the pod off a node
+            return [self.node_of(pod) or pod.node]
+        among_pods = self._among_pods(pod)
+        shape = (*self._selection(pod), pod.namespace, pod.claims, *pod.requests.items())
+        if not among_pods and shape in self._unfit:
+            return self._unfit[shape]
+        narrowed_by, candidates = self._candidates(pod)
+        found, refused = [], {}
+        for _ in candidates:
+            self._next += 1
+            node = candidates[self._next % len(candidates)]
+            if node in self._absent:
+                continue
+            if why := self._refusal(pod, node, among_pods):
+                refused[node] = why
+                continue
+            found.append(node)
+            if len(found) == _ENOUGH:
+                break
+        if found:
+            return found
+        others = len(self._lookup.nodes) - len(self._absent) - len(refused)
+        reasons = Counter(refused.values()) + Counter({narrowed_by: others})
+        self._unfit[shape] = Unfit(reasons, self._preempts(pod, refused))
+        return self._unfit.pop(shape) if among_pods else self._unfit[shape]
+
+    def _selection(self, pod: Pod) -> tuple[object, ...]:
+        """Return what is equal in pods that select and tolerate the same nodes. Such pods share their rules."""
+        return id(pod.scheduling), pod.tolerations, *pod.node_selector.items()
+
+    def _candidates(self, pod: Pod) -> tuple[str, Sequence[str]]:
+        """Return few nodes, among which are all that can run the pod, and what rules out the others."""
+        choices = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
+        choices += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
+        found = ((why, self._lookup.candidates(terms)) for why, terms in choices if terms is not None)
+        return min(found, key=lambda choice: len(choice[1]))
+
+    # ---- filters that look at one node -------------------------------------------------------------------------------
+
+    def _refusal(self, pod: Pod, node: str, among_pods: Iterable[_Filter]) -> str:
+        """Describe why the node cannot run the pod. Room comes last: more of it helps only if no rule objects."""
+        if why := self._kept_off(pod, node):
+            return why
+        if not self._lookup.selects(pod, node):
+            return SELECTOR
+        if pod.claims and not self._mounts(pod, node):
+            return VOLUME
+        if wanted := pod.scheduling.ports:
+            taken = (port for other in self._pods_on(node).values() for port in other.scheduling.ports)
+            if any(port.conflicts(own) for port in taken for own in wanted):
+                return PORT
+        return next(filter(None, (rule(node) for rule in among_pods)), "") or _short(pod, self._free_on(node))
+
+    def _kept_off(self, pod: Pod, node: str) -> str:
+        """Describe which cordon or taint the pod does not tolerate."""
+        known = self._lookup.nodes[node]
+        if node in self._cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
+            return CORDONED
+        if not known.ready:
+            return NOT_READY
+        repelling = (taint for taint in known.taints if taint.effect in REPELLING)
+        return "" if all(any(t.covers(taint) for t in pod.tolerations) for taint in repelling) else TAINT
+
+    def _mounts(self, pod: Pod, node: str) -> bool:
+        labels = self._lookup.labels[node]
+        return all(
+            self._lookup.matches(volume.node_terms, node)
+            and all(place.key not in labels or place.holds(labels) for place in volume.places)
+            for volume in self._lookup.volumes_of(pod)
+        )
+
+    def _preempts(self, pod: Pod, refused: Mapping[str, str]) -> bool:
+        """Return whether the pod would have room on a node without the pods of a lower priority."""
+        priority = pod.scheduling.priority
+        if not pod.scheduling.preempts or priority <= self._lookup.lowest_priority:
+            return False
+        for node in (name for name, why in refused.items() if why == FULL or why.startswith(INSUFFICIENT)):
+            free = dict(self._free_on(node))
+            for other in self._pods_on(node).values():
+                _add(free, other, other.scheduling.priority < priority)
+            if not _short(pod, free):
+                return True
+        return False
+
+    def _pods_on(self, node: str) -> dict[str, Pod]:
+        if node not in self._pods:
+            self._pods[node] = {pod.key: pod for pod in self._lookup.pods_on.get(node, ())}
+        return self._pods[node]
+
+    def _free_on(self, node: str) -> dict[str, float]:
+        if node not in self._free:
+            self._free[node] = dict(self._lookup.nodes[node].allocatable)
+            for pod in self._lookup.pods_on.get(node, ()):
+                _add(self._free[node], pod, -1)
+        return self._free[node]
+
+    # ---- filters that look at other pods -----------------------------------------------------------------------------
+
+    def _among_pods(self, pod: Pod) -> list[_Filter]:
+        filters = [self._anti_affinity(repelling)] if (repelling := self._lookup.repelling(pod)) else []
+        if pod.scheduling.affinity:
+            filters.append(self._affinity(pod))
+        return [*filters, *(self._spread(pod, constraint) for constraint in pod.scheduling.spread)]
+
+    def _tally(self, group: PodGroup, rule: object = None, counts: Callable[[str], bool] = bool) -> Tally:
+        """Return the number of the group's pods in each domain. A `rule` may count only some nodes."""
+        if (group, rule) not in self._tallies:
+            tally = self._count(group.topology_key, counts, filter(None, map(self.node_of, group.pods)))
+            self._tallies[group, rule] = tally
+            for pod in group.pods:
+                self._counted_in[pod.key].append(tally)
+        return self._tallies[group, rule]
+
+    def _count(self, key: str, counts: Callable[[str], bool], nodes: Iterable[str]) -> Tally:
+        labels = self._lookup.labels
+        return Tally(lambda node: labels[node].get(key) if counts(node) else None, nodes)
+
+    def _anti_affinity(self, repelling: Sequence[PodGroup]) -> _Filter:
+        taken, labels = [(group.topology_key, self._tally(group).counts) for group in repelling], self._lookup.labels
+        return lambda node: ANTI_AFFINITY if any(labels[node].get(key) in domains for key, domains in taken) else ""
+
+    def _affinity(self, pod: Pod) -> _Filter:
+        terms, lookup = pod.scheduling.affinity, self._lookup
+        # Only pods count that all terms are about. The first of pods that want each other may go anywhere.
+        near = {term.topology_key: self._tally(lookup.group(term.topology_key, terms, pod)).counts for term in terms}
+        first = not any(near.values()) and all(lookup.in_term(term, pod, pod) for term in terms)
+
+        def refusal(node: str) -> str:
+            labels = lookup.labels[node]
+            return "" if all(key in labels and (first or labels[key] in near[key]) for key in near) else AFFINITY
+
+        return refusal
+
+    def _spread(self, pod: Pod, constraint: Spread) -> _Filter:
+        key, labels, selector = constraint.topology_key, self._lookup.labels, constraint.selector
+        if selector is not None:
+            own = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
+            selector = Selector({**selector.labels, **own}, selector.expressions)
+        others = self._lookup.group(key, (PodTerm(key, selector if selector != Selector() else None),), pod)
+        rule, counts = _counted_nodes(pod, constraint), partial(self._counts, pod, constraint)
+        if rule not in self._domains:
+            self._domains[rule] = self._count(key, counts, (n for n in self._lookup.nodes if n not in self._absent))
+        pods, domains = self._tally(others, rule, counts), len(self._domains[rule].counts)
+        least = pods.least if len(pods.counts) == domains >= constraint.min_domains else 0
+        most = least + constraint.max_skew - (selector is not None and selector.holds(pod.labels))
+        return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= most else SPREAD
+
+    def _counts(self, pod: Pod, constraint: Spread, node: str) -> bool:
+        """Return whether the node counts for the constraint. By default a cordoned or tainted one does."""
+        return (
+            all(each.topology_key in self._lookup.labels[node] for each in pod.scheduling.spread)
+            and (not constraint.honors_affinity or self._lookup.selects(pod, node))
+            and not (constraint.honors_taints and self._kept_off(pod, node))
+        )
+
+
+def _counted_nodes(pod: Pod, constraint: Spread) -> tuple[object, ...]:
+    """Return what is equal in constraints for which the same nodes count."""
+    keys = tuple(each.topology_key for each in pod.scheduling.spread)
+    selection = (repr(pod.scheduling.node_terms), *pod.node_selector.items()) if constraint.honors_affinity else None
+    return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
+
+
+def _add(free: dict[str, float], pod: Pod, times: int) -> None:
+    """Add the pod's requests, multiplied by `times`."""
+    for name, amount in (*pod.requests.items(), (PODS, 1.0)):
+        if name in free:
+            free[name] += times * amount
+
+
+def _short(pod: Pod, free: Mapping[str, float]) -> str:
+    """Return the resource that is insufficient for the pod. One that the node does not report counts as 0."""
+    if free.get(PODS, 1.0) < 1:
+        return FULL
+    lacks = (name for name, need in pod.requests.items() if need > 0 and need * (1 - _ROUNDING) > free.get(name, 0.0))
+    return next((INSUFFICIENT + name for name in lacks), "")

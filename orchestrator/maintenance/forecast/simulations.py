@@ -1,0 +1,296 @@
+"""Simulate a command in memory: evict pods as their PDBs allow, and place the new ones. Pure.
+
+The order of the pods and the choice among nodes that fit are not known beforehand. So there are several simulations,
+each with a different order and choice. Whatever differs between them cannot be predicted.
+"""
+
+from __future__ import annotations
+
+import math
+import zlib
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from orchestrator.kube.model import Budget, Pod
+from orchestrator.kube.scheduling import HOSTNAME
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
+from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
+
+#: About this many evictions are simulated in total, so large drains get fewer simulations.
+_EVICTIONS = 2000
+_LEAST_SIMULATIONS, _MOST_SIMULATIONS = 2, 24
+#: The suffix in the name of a node that replaces another.
+_NEW = " (new)"
+
+
+class Removal(Enum):
+    """How a pod leaves its node."""
+
+    MOVES_OR_STAYS = auto()  # only after its new pod serves
+    MOVES_FIRST = auto()  # the same if that helps and a node can run the new pod, else it is evicted
+    EVICTED = auto()
+    DELETED = auto()  # without a new pod
+    RETURNS = auto()  # its new pod starts on the same node, without the scheduler
+    FINISHES = auto()  # by itself
+    ASKED = auto()  # when its responders decide, regardless of its PDB
+
+
+@dataclass(slots=True)
+class Departure:
+    """What became of a pod when its node was drained."""
+
+    pod: Pod
+    node: str
+    removal: Removal
+    budget: Budget | None
+    alone: bool  # no ready pod of its workload stays on another node
+    together: int  # the number of ready pods of its workload that leave in this stage
+    needs_move: bool = False  # its workload has no ready pod on a node that stays in service, or its PDB is closed
+    left: bool = False
+    no_surge: bool = False  # no node can run its new pod while the old one runs
+    moved_first: bool = False
+    unfit: Unfit | None = None  # why no node could run its new pod, or that of a pod for which its PDB waits
+    replaced: bool = False  # its new pod has a node, at the latest at the end of the command
+    rounds: int = 0
+
+    @property
+    def tries_move(self) -> bool:
+        """Whether its new pod should start first."""
+        return self.removal is Removal.MOVES_OR_STAYS or (self.removal is Removal.MOVES_FIRST and self.needs_move)
+
+
+def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterFacts:
+    """Add the nodes that will join. Each is like the node that it replaces, with the pods of its DaemonSets."""
+    old = {name for stage in stages for name in stage.replaced}
+    nodes = [
+        replace(
+            node,
+            name=node.name + _NEW,
+            labels={key: value + _NEW * (key == HOSTNAME or value == node.name) for key, value in node.labels.items()},
+            taints=tuple(taint for taint in node.taints if not taint.key.startswith("node.kubernetes.io/")),
+            unschedulable=False,
+            ready=True,
+        )
+        for node in facts.nodes
+        if node.name in old
+    ]
+    daemons = (p for p in facts.pods if p.node in old and p.controller and p.controller.kind == "DaemonSet")
+    pods = [replace(pod, name=pod.name + _NEW, node=pod.node + _NEW) for pod in daemons]
+    return replace(facts, nodes=(*facts.nodes, *nodes), pods=(*facts.pods, *pods))
+
+
+def simulate(
+    lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, budgets: bool
+) -> Iterator[list[Departure]]:
+    """Yield the departures of each simulation. `removals` is by pod key. With `budgets`, PDBs are respected."""
+    simulations = min(_MOST_SIMULATIONS, max(_LEAST_SIMULATIONS, _EVICTIONS // max(1, len(removals))))
+    if simulations > _LEAST_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
+        simulations = _LEAST_SIMULATIONS
+    for number in range(simulations):
+        yield _Simulation(lookup, stages, removals, number, budgets=budgets).run()
+
+
+def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> bool:
+    """Return whether all pods leave at once, none has a rule about others, and each finds a node with room for all."""
+    drains = [stage.drained for stage in stages if stage.drained]
+    if len(drains) != 1 or any(stage.replaced for stage in stages):
+        return False
+    pods = [pod for node in drains[0] for pod in lookup.pods_on.get(node, ()) if pod.key in removals]
+    scheduler, total = Scheduler(lookup), {PODS: float(len(pods))}
+    for node in {*drains[0], *(node for stage in stages for node in stage.cordoned)}:
+        scheduler.set_cordoned(node, cordoned=True)
+    for pod in pods:
+        rules = pod.scheduling
+        if rules.affinity or rules.anti_affinity or rules.spread or rules.ports:
+            return False
+        if removals[pod.key] is Removal.DELETED:  # which of them a PDB lets go depends on the order
+            return False
+        for resource, amount in pod.requests.items():
+            total[resource] = total.get(resource, 0.0) + amount
+    return not any(isinstance(scheduler.find(replace(pod, requests=total)), Unfit) for pod in pods)
+
+
+class _Simulation:
+    """One possible course of a command."""
+
+    def __init__(
+        self,
+        lookup: Lookup,
+        stages: Sequence[NodeStage],
+        removals: Mapping[str, Removal],
+        number: int,
+        *,
+        budgets: bool,
+    ) -> None:
+        self._lookup = lookup
+        self._stages = stages
+        self._removals = removals
+        self._number = number
+        self._budgets = budgets
+        self._scheduler = Scheduler(lookup, (name + _NEW for stage in stages for name in stage.replaced))
+        self._missing: Counter[str] = Counter()  # PDB -> ready pods that have left, and have no new ones
+        self._pending: list[Departure] = []
+        self._lingering: dict[ApplicationKey, list[Callable[[], None]]] = defaultdict(list)  # each ends an old pod
+
+    def run(self) -> list[Departure]:
+        departures = []
+        for stage in self._stages:
+            for node in stage.replaced:
+                self._scheduler.set_present(node + _NEW, present=True)
+            for node in stage.cordoned:
+                self._scheduler.set_cordoned(node, cordoned=True)
+            departures += self._drain(stage.drained)
+            for node in stage.back:
+                self._scheduler.set_cordoned(node, cordoned=False)
+            for node in stage.removed:
+                self._scheduler.set_present(node, present=False)
+            while self._place_pending():
+                pass
+        return departures
+
+    def _drain(self, nodes: Sequence[str]) -> list[Departure]:
+        waiting = departures = self._departures(nodes)
+        changed = True
+        while changed:
+            before = len(waiting)
+            waiting = [departure for departure in waiting if not self._leave(departure)]
+            for identity in self._lingering:
+                self._end_lingering(identity)
+            self._lingering.clear()
+            changed = self._place_pending() or len(waiting) < before
+        for departure in departures:
+            if departure.replaced:
+                departure.unfit = None
+        unfit = {each.budget.key: each.unfit for each in self._pending if each.budget and each.pod.ready}
+        for departure in waiting:
+            departure.unfit = unfit.get(departure.budget.key, departure.unfit) if departure.budget else departure.unfit
+        return departures
+
+    def _departures(self, nodes: Sequence[str]) -> list[Departure]:
+        """Return the pods that have to leave these nodes, in the order of this simulation."""
+        scheduler, lookup = self._scheduler, self._lookup
+        places = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
+        ready = Counter(application(pod) for pod, _ in places.values() if pod.ready)
+        alone = {
+            identity: not any(
+                p.ready and p.key not in places and scheduler.node_of(p) for p in lookup.members[identity]
+            )
+            for identity in ready
+        }
+        exposed = {identity for identity in ready if not any(map(self._stays_ready, lookup.members[identity]))}
+        found = []
+        for pod, node in places.values():
+            # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
+            budgets = lookup.budgets_of(pod) if self._budgets and pod.phase != "Pending" else []
+            identity = application(pod)
+            budget, removal = next(iter(budgets), None), self._removals[pod.key]
+            closed = budget is not None and self._spare(budget) <= 0
+            needs_move = identity in exposed or closed or pod.move is not None
+            found.append(Departure(pod, node, removal, budget, alone.get(identity, False), ready[identity], needs_move))
+        covered = Counter(each.budget.key for each in found if each.budget and each.pod.ready)
+        for each in found:
+            if each.budget:
+                each.rounds = math.ceil(covered[each.budget.key] / max(1, self._spare(each.budget)))
+                # Hard spread counts the cordoned node, so a replacement may stay pending and keep the PDB closed.
+                each.needs_move |= each.rounds > 1 and bool(each.pod.scheduling.spread)
+        return sorted(found, key=lambda each: self._order(each.pod))
+
+    def _stays_ready(self, pod: Pod) -> bool:
+        """Return whether the pod is ready on a node that is not cordoned. Cordoned nodes may be drained any moment."""
+        node = self._scheduler.node_of(pod)
+        return pod.ready and bool(node) and not self._scheduler.is_cordoned(node)
+
+    def _leave(self, departure: Departure) -> bool:
+        """Take the pod off its node, if its PDB allows that. Return whether it has left."""
+        pod, budget, removal = departure.pod, departure.budget, departure.removal
+        if departure.tries_move and (budget is None or self._spare(budget) >= 0):
+            departure.left = departure.moved_first = self._move_first(departure)
+            departure.no_surge = not departure.left
+            if departure.left or removal is Removal.MOVES_OR_STAYS:
+                return departure.left
+        if budget and removal not in (Removal.FINISHES, Removal.ASKED) and not self._allows(budget, pod):
+            return False
+        departure.left = True
+        if removal is Removal.RETURNS:
+            return True
+        self._scheduler.move(pod, "")
+        self._count(departure, 1)
+        # In half of the simulations, each new pod is placed before the next pod is evicted.
+        if removal not in (Removal.DELETED, Removal.FINISHES) and (self._number % 2 or not self._replace(departure)):
+            self._pending.append(departure)
+        return True
+
+    def _move_first(self, departure: Departure) -> bool:
+        """Place a new pod while the old one runs. Return whether a node can run it.
+
+        Topology spread counts the old pods of all moves that are in progress: as many as `maxSurge` allows.
+        """
+        if departure.pod.move:  # its new pod exists already
+            self._scheduler.move(departure.pod, "")
+            departure.replaced = True
+            return True
+        pod, placed = departure.pod, self._place(departure)
+        if placed and pod.scheduling.spread:
+            identity, deployment = application(pod), self._lookup.deployment(pod)
+            self._lingering[identity].append(self._scheduler.linger(pod, departure.node))
+            if len(self._lingering[identity]) >= (deployment.max_surge if deployment else 1):
+                # In half of the simulations, the next move begins before the last old pod has ended.
+                self._end_lingering(identity, but=self._number % 2)
+        return placed
+
+    def _end_lingering(self, identity: ApplicationKey, but: int = 0) -> None:
+        while len(self._lingering[identity]) > but:
+            self._lingering[identity].pop(0)()
+
+    def _spare(self, budget: Budget) -> int:
+        """Return how many ready pods the PDB has beyond those that it needs."""
+        counted = budget.observed and budget.expected and not budget.failed
+        return budget.healthy - budget.needed - self._missing[budget.key] if counted else -1
+
+    def _allows(self, budget: Budget, pod: Pod) -> bool:
+        # Source: `pkg/registry/core/pod/storage/eviction.go`: a pod that is not ready may go while enough others are.
+        if not pod.ready and (budget.always_allow_unhealthy or (budget.needed > 0 and self._spare(budget) >= 0)):
+            return True
+        return self._spare(budget) > 0
+
+    def _count(self, departure: Departure, missing: int) -> None:
+        if departure.budget and departure.pod.ready:
+            self._missing[departure.budget.key] += missing
+
+    def _place_pending(self) -> bool:
+        """Find nodes for the new pods that have none. Return whether one has found a node."""
+        before = len(self._pending)
+        self._pending = [departure for departure in self._pending if not self._replace(departure)]
+        return len(self._pending) < before
+
+    def _replace(self, departure: Departure) -> bool:
+        if placed := self._place(departure):
+            self._count(departure, -1)
+        return placed
+
+    def _place(self, departure: Departure) -> bool:
+        pod = departure.pod
+        found = self._scheduler.find(pod)
+        if isinstance(found, Unfit):
+            departure.unfit = found
+            return False
+        self._scheduler.move(pod, min(found, key=lambda node: self._choice(pod, node)))
+        departure.replaced = True
+        return True
+
+    def _order(self, pod: Pod) -> tuple[float, str]:
+        """Large pods first, then small ones first, then at random."""
+        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32
+        return {0: -size, 1: size}.get(self._number, self._chance(pod.key)), pod.key
+
+    def _choice(self, pod: Pod, node: str) -> tuple[float, int]:
+        """The emptiest node, as by default. Each third simulation takes any: preferences of pods can outweigh room."""
+        return 0.0 if self._number % 3 == 2 else -self._scheduler.room(node), self._chance(pod.key + node)
+
+    def _chance(self, text: str) -> int:
+        """Return a number that looks random, and is the same in each forecast."""
+        return pow(zlib.crc32(f"{self._number}{text}".encode()), 3, 2**31 - 1)

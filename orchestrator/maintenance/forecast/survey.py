@@ -1,0 +1,242 @@
+"""Read what a forecast needs, and make it. The forecast, the plan and the drain all use this result."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Protocol
+
+import msgspec
+
+from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import ApiForbidden
+from orchestrator.kube.admission import Refusal
+from orchestrator.kube.model import (
+    Budget,
+    Deployment,
+    EvictionRequest,
+    MoveRecord,
+    Node,
+    PersistentVolume,
+    Pod,
+    PolicySelector,
+    Service,
+    Webhook,
+    Workload,
+)
+from orchestrator.kube.recent import NODES, RecentReads
+from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
+from orchestrator.maintenance.eviction.handling import Handling
+from orchestrator.maintenance.eviction.moved_pods import HASH_LABEL, record_of_move, replica_set_of, serves
+from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
+from orchestrator.maintenance.forecast import drains, replacements
+from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast, NodeStage
+from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.moves import MoveRules
+from orchestrator.maintenance.forecast.plan import drained as stages_of_drain
+from orchestrator.maintenance.forecast.plan import stages_of
+from orchestrator.maintenance.forecast.replacements import ReplacementForecast
+
+#: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
+MOST_CHECKED = 200
+#: The number of concurrent reads. Each needs a connection of its own.
+_AT_ONCE = 4
+
+
+class ReplacementSource(Protocol):
+    """The reads of `survey_replacements`. `kube.protocols.KubeReader` describes them."""
+
+    def nodes(self) -> tuple[Node, ...]: ...
+    def workloads(self) -> tuple[Workload, ...]: ...
+    def deployments(self, namespace: str) -> tuple[Deployment, ...]: ...
+    def volumes(self) -> tuple[PersistentVolume, ...]: ...
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None: ...
+
+
+class FactSource(ReplacementSource, Protocol):
+    """A cluster, or files that were saved from one. `kube.protocols.KubeReader` describes the methods."""
+
+    def pods(self) -> tuple[Pod, ...]: ...
+    def budgets(self) -> tuple[Budget, ...]: ...
+    def services(self, namespace: str) -> tuple[Service, ...]: ...
+    def webhooks(self) -> tuple[Webhook, ...]: ...
+    def namespaces(self) -> Mapping[str, Mapping[str, str]]: ...
+    def autoscaled(self) -> bool: ...
+    def policies(self) -> tuple[PolicySelector, ...]: ...
+    def policy_engines(self) -> tuple[str, ...]: ...
+    def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None: ...
+    def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None: ...
+    def recent_reads(self) -> RecentReads: ...
+
+
+@dataclass(frozen=True, slots=True)
+class DrainSurvey:
+    """A cluster before its drains, and what they will do."""
+
+    facts: ClusterFacts
+    forecast: NodeForecast
+
+    def handlings_on(self, node: str) -> Mapping[str, Handling]:
+        """Return what the drain of a node does with each pod, by its key."""
+        return self.forecast.handlings.get(node, {})
+
+
+def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, now: float) -> DrainSurvey:
+    """Forecast a command that goes through the stages. The same question within a moment gets the same answer.
+
+    Raises:
+        ApiForbidden: The user may not list pods or PDBs.
+    """
+    recent, flags = source.recent_reads(), msgspec.structs.replace(flags, cordon="")
+
+    def make() -> DrainSurvey:
+        drained = {node for stage in stages for node in stage.drained}
+        removed = any(stage.removed for stage in stages)
+        facts = _read(source, recent, now, drained=drained, removed=removed)
+        asked = any(pod.responders and pod.node in drained for pod in facts.pods)
+        requests = flags.eviction_requests and not flags.disable_eviction and asked and _serves_requests(source)
+        effective = msgspec.structs.replace(flags, eviction_requests=requests)
+        facts = _with_move_checks(source, recent, facts, drained, effective)
+        known = {node.name for node in facts.nodes}  # without those that join
+        return DrainSurvey(facts, drains.forecast(facts, [stage.among(known) for stage in stages], effective))
+
+    return recent.get((tuple(stages), flags), make)
+
+
+def _serves_requests(source: FactSource) -> bool:
+    """Return whether the drain can use EvictionRequests."""
+    try:
+        return source.eviction_requests("") is not None
+    except ApiForbidden:
+        return False
+
+
+def survey_node(source: FactSource, node: str, flags: DrainParams, now: float) -> DrainSurvey:
+    """Forecast the drain of one node."""
+    return survey(source, stages_of_drain([[node]]), flags, now)
+
+
+def survey_plan(source: FactSource, plan: Plan, now: float) -> DrainSurvey:
+    """Forecast the drains of a plan."""
+
+    def make() -> DrainSurvey:
+        if (first := next(plan.steps_of(DrainParams), None)) is None:
+            return DrainSurvey(read_facts(source, now, drained=()), NodeForecast((), ()))
+        return survey(source, stages_of(plan), first.params, now)
+
+    # A preview asks once for each node. The entry holds on to the plan, so that no other one gets its ID.
+    return source.recent_reads().get(("plan", id(plan)), lambda: (plan, make()))[1]
+
+
+def survey_replacements(
+    source: ReplacementSource, pods: Iterable[Pod], now: float, *, rollout: bool
+) -> ReplacementForecast:
+    """Find which of these pods may not come back with their data if a command replaces them, and why.
+
+    The command either restarts their workloads with a `rollout`, or deletes all of the pods together. Each workload
+    costs one dry run of a new pod. Nothing is changed.
+    """
+    recent = RecentReads()  # workloads that were read before the pods could lack a new controller
+    facts = ClusterFacts((), tuple(pod for pod in pods if not pod.mirror), now=now)
+    facts = _with(
+        facts, recent, nodes=source.nodes, workloads=source.workloads, deployments=lambda: source.deployments("")
+    )
+    if any(pod.claims for pod in facts.pods):
+        facts = _with(facts, recent, volumes=source.volumes)
+    checked = [pod for pod in Lookup(facts).pods if pod.node and (replicated(pod) or of_daemon_set(pod))]
+    refused = _refusals(checked, partial(_check_new_pod, source), most=None)
+    return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
+
+
+def read_nodes(source: FactSource) -> tuple[Node, ...]:
+    """List the nodes, and keep them for a survey that follows."""
+    return source.recent_reads().get(NODES, source.nodes)
+
+
+def read_facts(source: FactSource, now: float, *, drained: Collection[str], removed: bool = False) -> ClusterFacts:
+    """Read a cluster. What the user may not read is left out, except pods and PDBs.
+
+    Volumes are read only if pods of the `drained` nodes have PVCs, or if these nodes are `removed`.
+    """
+    return _read(source, source.recent_reads(), now, drained=drained, removed=removed)
+
+
+def _read(
+    source: FactSource, recent: RecentReads, now: float, *, drained: Collection[str], removed: bool
+) -> ClusterFacts:
+    pods, budgets = recent.get("pods", source.pods), recent.get("budgets", source.budgets)
+    try:
+        facts = ClusterFacts(recent.get(NODES, source.nodes), pods, budgets, now=now)
+    except ApiForbidden:  # `resume` does not need this permission
+        names = sorted({*drained, *(pod.node for pod in pods if pod.node)})
+        nodes = tuple(Node(name, "", "", unschedulable=False, ready=True) for name in names)
+        facts = ClusterFacts(nodes, pods, budgets, now=now, unread=frozenset({"nodes"}))
+    # Read after the pods, or a new controller would seem to be missing.
+    facts = _with(
+        facts,
+        recent,
+        workloads=source.workloads,
+        deployments=lambda: source.deployments(""),
+        services=lambda: source.services(""),
+        webhooks=source.webhooks,
+        namespaces=source.namespaces,
+        autoscaled=source.autoscaled,
+    )
+    if removed or any(pod.claims and pod.node in drained for pod in pods):
+        facts = _with(facts, recent, volumes=source.volumes)
+    return facts
+
+
+def _with(facts: ClusterFacts, recent: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
+    """Add the fields that these functions read, or note that they are forbidden. Discovery may also be unavailable."""
+
+    def read() -> dict[str, Any]:
+        outcomes = attempt_all(readers, lambda field: readers[field](), at_once=_AT_ONCE)
+        for outcome in outcomes:
+            if outcome.error and not isinstance(outcome.error, ApiForbidden) and outcome.item != "policy_engines":
+                raise outcome.error
+        return {outcome.item: outcome.value for outcome in outcomes if not outcome.error}
+
+    found = recent.get(tuple(readers), read)
+    return replace(facts, **found, unread=facts.unread | (readers.keys() - found.keys()))
+
+
+def _with_move_checks(
+    source: FactSource, recent: RecentReads, facts: ClusterFacts, drained: Collection[str], flags: DrainParams
+) -> ClusterFacts:
+    """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
+    pods = [pod for pod in facts.pods if pod.node in drained and serves(pod) and (pod.move or replicated(pod))]
+    rules = MoveRules(Lookup(facts), flags)
+    movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
+    if movable:
+        facts = _with(facts, recent, policies=source.policies)
+    if any(not pod.pre_stop for pod in movable):
+        facts = _with(facts, recent, policy_engines=source.policy_engines)
+
+    def check_relabel(pod: Pod) -> Refusal | None:
+        return source.check_relabel(pod, {HASH_LABEL: None}, record_of_move(pod, 0, "", facts.now))
+
+    refused_pods = _refusals(pods, partial(_check_new_pod, source))
+    return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=refused_pods)
+
+
+def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:
+    """Send the pod that would replace this one as a dry run."""
+    if pod.move or pod.controller is None:  # it has left its ReplicaSet
+        return source.check_new_pod(pod.namespace, replica_set_of(pod))
+    return source.check_new_pod(pod.namespace, pod.controller.name, pod.controller.kind)
+
+
+def _refusals(
+    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], most: int | None = MOST_CHECKED
+) -> dict[ApplicationKey, Refusal]:
+    """Check one pod of each workload, for the `most` smallest ones; None for all."""
+    members: dict[ApplicationKey, list[Pod]] = defaultdict(list)
+    for pod in pods:
+        members[application(pod)].append(pod)
+    checked = sorted(members, key=lambda key: len(members[key]))[:most]
+    answers = run_all(checked, lambda key: check(members[key][0]), at_once=_AT_ONCE)
+    return {key: refusal for key, refusal in answers.items() if refusal}

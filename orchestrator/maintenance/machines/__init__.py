@@ -1,0 +1,1 @@
+"""Add machines to a cluster, remove them, and replace them."""

@@ -1,0 +1,40 @@
+# shellcheck disable=SC2154 # a part of ../prepare.sh
+# As apt/install.sh.
+. ./maintenance/packages/dnf/sources.sh
+offers() { despite_others -y -q repoquery --available "$1" 2> /dev/null | grep -q "^${1%%-*}"; }
+borrow() {
+  [ -e "$cluster/dnf/$1.repo" ] || return 0
+  put_all "$cluster/dnf/keys"
+  put "$cluster/dnf/$1.repo" "/etc/yum.repos.d/$1.repo"
+}
+# `rewrite COMMAND…` replaces each file with a repository of Kubernetes by what the command prints for it.
+rewrite() {
+  for own in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
+    cp -p -- "$own" "$cluster/repo"; "$@" "$own" > "$cluster/repo"; put "$cluster/repo" "$own"
+  done
+}
+set --
+if [ -n "$version" ]; then
+  # The image of a machine may have the repository of an older minor version.
+  [ -z "$(repository_ids)" ] || offers "kubeadm-$version" || rewrite in_sources all "$(echo "$version" | cut -d . -f 1,2)"
+  if [ -z "$(repository_ids)" ] || ! offers "kubeadm-$version"; then borrow kubernetes; find_sources; fi
+  # Source: "Installing kubeadm": this line holds the packages.
+  [ -n "$(setting 'exclude(pkgs)?')" ] || rewrite in_sources held ""
+  set -- "kubeadm=$version" "kubelet=$version" "kubectl=$version"
+  for package in $(cat "$cluster/plugins"); do ! offers "$package" || set -- "$@" "$package"; done
+elif ! command -v iptables > /dev/null; then
+  set -- iptables
+fi
+if ! command -v containerd > /dev/null; then
+  # RHEL and its rebuilds have none, Fedora and Amazon Linux their own.
+  runtime=$(cat "$cluster/runtime")
+  [ -z "$runtime" ] || offers "$runtime" || borrow containerd
+  for runtime in $runtime containerd.io containerd ""; do [ -z "$runtime" ] || ! offers "$runtime" || break; done
+  [ -n "$runtime" ] || { echo "no repository offers containerd: add one, such as Docker's docker-ce.repo" >&2; exit 6; }
+  set -- "$@" "$runtime"
+fi
+install_rpms() (
+  set +e
+. ./maintenance/packages/dnf/install.sh
+)
+noted install_rpms "" "" "$@"

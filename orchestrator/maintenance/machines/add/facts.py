@@ -1,0 +1,280 @@
+"""Queries about a host that becomes a node, and about the cluster that it joins. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from orchestrator import suggest
+from orchestrator.addresses import is_loopback_url
+from orchestrator.cluster.facts.host import cgroup_version, go_architecture
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.errors import FactUnreadable
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import CGROUP_V1_FAILS, Version
+from orchestrator.shell import script
+from orchestrator.text import size
+
+#: The state of a host, and a plan's progress on it. Argument: the plan's name.
+MACHINE = define("new-machine", script(__file__, "describe_machine.sh"), 30.0)
+#: Whether a host reaches the API server, and its own address on that route. Arguments: name or address, and port.
+ENDPOINT = define("new-machine-endpoint", script(__file__, "reach_endpoint.sh"), 30.0)
+#: Flags that the kubelet needs on a host. Arguments: the API server's name or address, the resolv.conf file, and the
+#: `dual_stack_addresses` of a node.
+KUBELET_FLAGS = define("new-machine-flags", script(__file__, "choose_flags.sh"), 30.0)
+#: What a control plane node knows about its cluster and a joining node. Arguments: the token's ID and the node's name.
+CLUSTER = define("join-cluster", script(__file__, "describe_cluster.sh"), 30.0)
+
+#: Source: kubeadm 1.36, `ControlPlaneNumCPU` and `ControlPlaneMem`. It only checks control plane nodes.
+CONTROL_PLANE_CPUS = 2
+CONTROL_PLANE_BYTES = 1700 << 20
+#: For packages, and the images that every node runs.
+DISK_BYTES = 2 << 30
+
+RESET = "check that it is the right host; on a former node, run `kubeadm reset`, and remove /etc/kubernetes"
+REBOOT = "reboot that host, or run `ip link delete cni0` on it"
+RENAME = "give it a unique name: hostnamectl set-hostname NAME"
+
+#: Source: Kubernetes, "Object Names and IDs", DNS subdomain names.
+_NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+
+
+@dataclass(frozen=True, slots=True)
+class HostState:
+    """The state of a host."""
+
+    name: str  # the hostname, in lower case as kubeadm uses it
+    family: str  # its package manager, `apt` or `dnf`; "" for other systems
+    system_name: str  # for messages
+    architecture: str  # as Go names it
+    systemd: bool
+    enforcing: bool  # SELinux
+    firewalld: str | None  # the zones that are in use; None if firewalld does not run
+    cpus: int
+    memory_bytes: int
+    free_bytes: int  # on the disk of /var
+    booting: bool  # it is still booting: cloud-init may still set its name and install packages
+    next_name: str  # the hostname after the next boot, in lower case; "" if the network sets it
+    cgroup: str  # `v1` or `v2`; "" if unknown
+    containerd: str  # the installed version; "" for none
+    offered_containerd: str  # the version that its own apt sources offer
+    kubeadm: tuple[str, ...]  # the versions of the package that its own apt sources offer
+    bridge: bool  # it has the network bridge of a former node
+    ca_pem: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
+    occupied: tuple[str, ...]  # files and ports that show that the host is in use
+    others: tuple[str, ...]  # other plans that started here and did not finish
+    own: bool  # this plan has begun here
+    prepared: bool  # this plan has installed everything
+    joining: bool  # this plan has begun to join the host
+    joined: bool  # this plan has joined the host
+
+
+def parse_machine(host: str, answer: str) -> HostState:
+    """Parse the answer to `MACHINE`."""
+    parts = sections(answer)
+    if "end" not in parts:
+        raise FactUnreadable(f"{host}: the output is incomplete", remedy=f"check {host}, then try again")
+    text = parts.text
+    return HostState(
+        name=text("name").lower(),
+        family=text("family"),
+        system_name=text("system") or "an unknown system",
+        architecture=go_architecture(text("architecture")),
+        enforcing=text("selinux") == "Enforcing",
+        firewalld=text("firewalld") if "firewalld" in parts else None,
+        systemd=text("init") == "systemd",
+        cpus=int(text("cpus") or 0),
+        memory_bytes=int(text("memory") or 0) * 1024,
+        free_bytes=int(text("free") or 0),
+        booting=text("boot") in ("initializing", "starting"),
+        next_name=text("next_name").lower(),
+        cgroup=cgroup_version(text("cgroup")),
+        containerd=text("containerd"),
+        offered_containerd=text("offered"),
+        kubeadm=tuple(text("kubeadm").split()),
+        bridge="bridge" in parts,
+        ca_pem=text("authority"),
+        occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
+        others=tuple(text("others").split()),
+        **{name: name in parts for name in ("own", "prepared", "joining", "joined")},
+    )
+
+
+def machine_problem(
+    machine: HostState, nodes: Collection[str], cluster: ClusterToJoin, role: RoleNeeds
+) -> tuple[str, str] | None:
+    """Return why a host cannot become a node of the cluster, and the remedy; None if it can.
+
+    `nodes` are the names of the cluster's nodes.
+    """
+    # The first problem explains the others.
+    found = (
+        *_used(machine, nodes, cluster.ca_pem),
+        *_unfit(machine, plane=role.plane),
+        *_old(machine, cluster, role),
+        *_without_source(machine, role),
+        *_behind_firewall(machine, cluster, role),
+    )
+    return next(iter(found), None)
+
+
+def _used(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[tuple[str, str]]:
+    """Yield evidence that the host, or its name, is in use."""
+    if machine.booting:
+        yield "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
+    if machine.ca_pem and machine.ca_pem != ca:
+        yield "it belongs to another cluster", RESET
+    if machine.ca_pem and machine.name in nodes:
+        yield f"it is already the node {machine.name}", str(suggest.kubectl("get nodes"))
+    if machine.others:
+        yield "an earlier run did not finish there", f"resume or undo that run: {suggest.orchestrator('runs')}"
+    if machine.occupied:
+        yield f"it is in use: found {', '.join(machine.occupied)}", RESET
+    if machine.bridge:
+        yield "it has the network bridge cni0 of a former node, which new pods could not use", REBOOT
+    if machine.name in nodes:
+        yield f"its hostname is {machine.name}, and another node has that name", RENAME
+    if machine.next_name not in ("", "localhost", "localhost.localdomain", machine.name):
+        yield f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", RENAME
+
+
+def _unfit(machine: HostState, *, plane: bool) -> Iterator[tuple[str, str]]:
+    """Yield what the host lacks."""
+    larger = "use a larger machine"
+    if not _NODE_NAME.fullmatch(machine.name):
+        yield f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."', RENAME
+    if not machine.systemd:
+        yield "it does not use systemd", "use a host with systemd"
+    if plane and machine.cpus < CONTROL_PLANE_CPUS:
+        yield f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger
+    if plane and machine.memory_bytes < CONTROL_PLANE_BYTES:
+        needed = size(CONTROL_PLANE_BYTES)
+        yield f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger
+    if machine.free_bytes < DISK_BYTES:
+        yield f"/var has {size(machine.free_bytes)} free; a node needs {size(DISK_BYTES)}", "free some space there"
+
+
+def _old(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[tuple[str, str]]:
+    """Yield what is too old on the host for the new kubelet."""
+    # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm rejects cgroup v1 regardless of the kubelet's
+    # settings, and those have to allow it as well.
+    if machine.cgroup == "v1" and role.version.line >= CGROUP_V1_FAILS:
+        if not cluster.cgroup_v1:
+            yield (
+                "it uses cgroup v1, and kubelets of 1.35 and later do not start with it",
+                "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
+                if machine.family == "dnf"
+                else "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2",
+            )
+        elif "systemverification" not in {name.lower() for name in role.accept}:
+            yield (
+                "it uses cgroup v1: the cluster's kubelets start with it, but kubeadm refuses it",
+                "add --accept SystemVerification",
+            )
+    # Source: the kubelet 1.26 needs CRI v1, which containerd has since 1.6. A package from elsewhere comes with its
+    # source from the control plane.
+    offered = machine.offered_containerd if cluster.runtime in ("", "containerd") else ""
+    if re.match(r"v?1\.[0-5]\D", version := machine.containerd or offered):
+        yield (
+            f"containerd {version} is too old: a node needs 1.6 or later",
+            "upgrade the system, or add a repository with a newer containerd, such as Docker's",
+        )
+
+
+def _without_source(machine: HostState, role: RoleNeeds) -> Iterator[tuple[str, str]]:
+    """Yield what cannot be installed on a host without apt or dnf."""
+    if not machine.family and not role.files:
+        yield (
+            f"it runs {machine.system_name}, without apt or dnf",
+            "pass the binaries with --files, or use a host of the Debian or RHEL family",
+        )
+    if not machine.family and not machine.containerd:
+        yield f"it runs {machine.system_name}, and has no containerd", "install containerd there"
+
+
+def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[tuple[str, str]]:
+    """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
+    # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
+    zones = machine.firewalld
+    if not zones or re.search(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", zones, re.MULTILINE):
+        return
+    ranges = [(int(low), int(high or low)) for low, high in re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)]
+    needed = (6443, 10250, *(() if "etcd-" in zones else (2379, 2380))) if role.plane else (10250,)
+    closed = [f"{port}/tcp" for port in needed if not any(low <= port <= high for low, high in ranges)]
+    if closed:
+        opening = " ".join(f"--add-port={port}" for port in closed)
+        yield (
+            f"firewalld blocks {', '.join(closed)}" + ("" if cluster.firewalld else "; it is off on the control plane"),
+            f"on that host: firewall-cmd --permanent {opening} && firewall-cmd --reload\n"
+            "the network plugin needs more: see `firewall-cmd --list-all-zones` on a node that works"
+            if cluster.firewalld
+            else "on that host: systemctl disable --now firewalld",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class RoleNeeds:
+    """What the host is to become."""
+
+    version: Version  # of Kubernetes
+    plane: bool  # a control plane node
+    accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
+    files: bool = False  # it gets binaries instead of Kubernetes packages
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterToJoin:
+    """What a joining node needs to know about the cluster."""
+
+    endpoint: str  # the host and port of the API server for all nodes; "" if the cluster does not publish it
+    ca_pem: str  # the cluster's CA certificates, in PEM
+    token: bool  # the token exists
+    node: bool  # the Node object exists
+    runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
+    cgroup_v1: bool = False  # the kubelet configuration allows cgroup v1
+    resolver: str = ""  # `resolvConf` in the kubelet configuration
+    enforcing: bool = False  # the control plane enforces SELinux
+    firewalld: bool = False  # the control plane runs firewalld
+    local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
+
+
+def parse_cluster(node: str, answer: str) -> ClusterToJoin:
+    """Parse the answer to `CLUSTER`."""
+    parts = sections(answer)
+    if "end" not in parts:
+        raise FactUnreadable(f"{node}: its API server does not respond", remedy=suggest.orchestrator("status"))
+    settings = parts.text("kubelets")
+    resolver = re.search(r"^resolvConf: *(/\S+)", settings, re.MULTILINE)
+    proxy = parts.text("proxy")
+    return ClusterToJoin(
+        endpoint=parts.text("endpoint").removeprefix("https://").rstrip("/"),
+        ca_pem=parts.text("authority"),
+        token=bool(parts.text("token")),
+        node=bool(parts.text("node")),
+        runtime=parts.text("runtime"),
+        cgroup_v1=bool(re.search(r"^failCgroupV1: *false", settings, re.MULTILINE)),
+        resolver=resolver[1] if resolver else "",
+        enforcing=parts.text("selinux") == "Enforcing",
+        firewalld="firewalld" in parts,
+        local_proxy=proxy.removeprefix("https://").rstrip("/") if is_loopback_url(proxy) else "",
+    )
+
+
+def dual_stack_addresses(node: Node) -> tuple[str, ...]:
+    """Return a node's first InternalIP of each IP family, the primary one first; none unless it has both families."""
+    by_family: dict[bool, str] = {}
+    for address in node.addresses_of("InternalIP"):
+        by_family.setdefault(":" in address, address)
+    return tuple(by_family.values()) if len(by_family) == 2 else ()
+
+
+def parse_endpoint(answer: str) -> tuple[bool, str]:
+    """Parse the answer to `ENDPOINT`: whether the API server is reached, and the host's address."""
+    parts = sections(answer)
+    return "reached" in parts, parts.text("address")
+
+
+def parse_flags(answer: str) -> dict[str, str]:
+    """Parse the answer to `KUBELET_FLAGS`: flag of the kubelet, without dashes -> value."""
+    return {section.words[0]: section.words[1] for section in sections(answer).get("flag", ())}

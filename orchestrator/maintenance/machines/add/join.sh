@@ -1,0 +1,22 @@
+# Join the cluster, with the files in the secrets directory. Leftovers of an earlier attempt are removed first.
+. ./at_exit.sh; . ./maintenance/machines/add/machine.sh; . ./maintenance/packages/files/switch.sh
+own "$added"
+at_exit 'rm -rf -- "$secrets"'
+[ -e "$secrets/join.yaml" ] || { echo "kubeadm's join configuration is gone; resume the run" >&2; exit 6; }
+if [ -e "$added/release" ]; then
+  for name in kubeadm kubelet kubectl; do switch_program "$(place_of "$name")" "$(cat "$added/release")" || exit; done
+fi
+if [ -e "$added/joining" ]; then
+  kubeadm reset --force --cri-socket "$socket" --skip-phases=remove-etcd-member >&2
+  rm -rf -- /etc/kubernetes/pki "$data/member"
+fi
+: > "$added/joining"; sync_notes
+if [ -e "$secrets/certificates.tar" ]; then
+  # Some are outside of /etc/kubernetes, such as keys for encryption.
+  tar --list --file="$secrets/certificates.tar" | while read -r file; do
+    case $file in */) ;; *) save "/$file" ;; esac
+  done
+  tar --extract --file="$secrets/certificates.tar" --directory=/ --same-owner
+fi
+kubeadm join --config "$secrets/join.yaml"
+sync_host; : > "$added/joined"; sync_notes

@@ -1,0 +1,124 @@
+"""Plans that permanently remove nodes, and undo what can still be undone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, end_moves, wait_for_jobs
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.machines.remove.steps import (
+    DETACH_S,
+    DeleteNodeParams,
+    DetachParams,
+    LeaveEtcdParams,
+    ResetHostParams,
+    ReturnNodeParams,
+)
+from orchestrator.maintenance.rolling.hooks import TidyParams
+
+KIND = "node-remove"
+#: Seconds. etcd changes its members only after the others have been connected for five seconds.
+MEMBER_S = 120.0
+#: Seconds for `kubeadm reset`, which stops the containers one at a time.
+RESET_S = 900.0
+FILE_S = 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveTarget:
+    """A node to remove."""
+
+    name: str
+    member: str = ""  # the name of its etcd member; "" without one
+    peers: tuple[str, ...] = ()  # the member's peer URLs
+    ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
+    answers: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
+    cordon: str = ""  # the id of an earlier step that cordons the node; "" adds one
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveRequest:
+    """How nodes are removed."""
+
+    owner: str  # the owner of the cordons
+    flags: DrainParams  # the parameters of drains
+    drain_timeout_s: float | None
+
+
+def remove_steps(build: PlanBuilder, target: RemoveTarget, request: RemoveRequest) -> Iterator[Step[Any]]:
+    """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name."""
+    # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
+    # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
+    name = target.name
+    drained = ""
+    if target.answers:
+        cordon = target.cordon
+        if not cordon:
+            step = _cordon(build, name, request)
+            cordon = step.id
+            yield step
+        yield from wait_for_jobs(build, name, request.flags)
+        drain = build.step(name, msgspec.structs.replace(request.flags, cordon=cordon), request.drain_timeout_s)
+        drained = drain.id
+        yield drain
+        yield build.step(name, DetachParams(), DETACH_S + PATCH_TIMEOUT_S)
+    if target.ids:
+        leave = LeaveEtcdParams(
+            member=target.member, peers=target.peers, old=target.ids, unreachable=not target.answers, takes_out=True
+        )
+        yield build.step(name, leave, MEMBER_S)
+    if target.answers:
+        yield build.step(name, ResetHostParams(drained=drained, takes_out=True), RESET_S)
+        yield build.step(name, TidyParams(), FILE_S)
+    yield build.step(name, DeleteNodeParams(), PATCH_TIMEOUT_S)
+
+
+def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
+    """Remove nodes one at a time. All are cordoned first, so that no pod moves to a node that is removed next."""
+    build = PlanBuilder(plan=name)
+    cordons = {t.name: _cordon(build, t.name, request) for t in targets if t.answers}
+    if cordons:
+        build.wave(*([step] for step in cordons.values()))
+    for target in targets:
+        cordoned = replace(target, cordon=cordons[target.name].id) if target.answers else target
+        build.wave(remove_steps(build, cordoned, request))
+    names = [target.name for target in targets]
+    return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
+    build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNodeParams)), ""))
+    end_moves(build, plan, previous)
+    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcdParams) if step.id in previous}
+    resets = {step.node: step.id for step in plan.steps_of(ResetHostParams) if step.id in previous}
+    found = {
+        step.node: previous[step.id]["unschedulable"] for step in plan.steps_of(CordonParams) if step.id in previous
+    }
+    steps = (
+        build.step(
+            node,
+            ReturnNodeParams(
+                found_unschedulable=found.get(node, False),
+                old=leaving[node].old if node in leaving else (),
+                reset=resets.get(node, ""),
+                halted=node in leaving and not leaving[node].unreachable,
+            ),
+            PATCH_TIMEOUT_S,
+        )
+        for node in plan.nodes()
+        if any(step.id in previous for step in plan.steps() if step.node == node)
+    )
+    if lanes := [[step] for step in steps]:
+        build.wave(*lanes)
+    return build.plan("release", f"release {run}")
+
+
+def _cordon(build: PlanBuilder, node: str, request: RemoveRequest) -> Step[CordonParams]:
+    return build.step(node, CordonParams(owner=request.owner, reason="node remove"), PATCH_TIMEOUT_S)

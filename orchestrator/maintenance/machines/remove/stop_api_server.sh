@@ -1,0 +1,2 @@
+. ./maintenance/components/stop_api_server.sh
+stop_api_server

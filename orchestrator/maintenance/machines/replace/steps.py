@@ -1,0 +1,119 @@
+"""Steps that create and destroy machines with the user's commands. Both commands get JSON on standard input."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster import created
+from orchestrator.cluster.nodes import find_node
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.decoding import decoder
+from orchestrator.engine.host import Completed, check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import CommandFailed
+
+
+class MachineAnswer(msgspec.Struct, frozen=True):
+    """What the command that creates a machine prints. Without an address, SSH uses the machine's name."""
+
+    address: str = ""
+
+
+class CreateParams(Params, frozen=True):
+    """The command that creates the machine."""
+
+    ACTION = "replace.create"
+
+    argv: tuple[str, ...]
+    run_timeout_s: float
+    replaces: str  # the old node
+    version: str  # the version of Kubernetes that the new node will have
+
+
+class CreateMachine:
+    """Create a machine with the user's command. After a crash, the command runs again."""
+
+    params = CreateParams
+
+    creates_host = True
+
+    def probe(self, reader: ClusterReader, step: Step[CreateParams]) -> Facts:
+        """Read what the command returned in this run."""
+        machine = created.read(reader.local_file(created.file_name(step.node)))
+        return {"address": machine.address if machine and machine.plan == step.params.plan else None}
+
+    def decide(self, facts: Facts, step: Step[CreateParams], previous: Previous) -> Decision:
+        if facts["address"] is None:
+            return Needed(f"a machine for {step.node}, to replace {step.params.replaces}")
+        return Done(f"its address is {facts['address']}")
+
+    def apply(self, writer: ClusterWriter, step: Step[CreateParams], facts: Facts, run: StepContext) -> None:
+        params = step.params
+        request = {"name": step.node, "replaces": params.replaces, "version": params.version}
+        done = _call(writer, params, request, run)
+        try:
+            answer = decoder(MachineAnswer).decode(done.stdout.strip() or b"{}")
+        except msgspec.MsgspecError as err:
+            text = done.stdout.decode(errors="replace").strip()
+            raise CommandFailed(
+                f"--create-machine for {step.node} did not print JSON such as"
+                f' {{"address": "10.0.0.7"}}: {text[:200]} ({err})',
+                remedy="make it print other text to standard error, then resume",
+            ) from err
+        machine = created.CreatedMachine(params.plan, answer.address or step.node)
+        created.save(writer.local_path(created.file_name(step.node)), machine)
+
+
+class DestroyParams(Params, frozen=True):
+    """The command that destroys the machine."""
+
+    ACTION = "replace.destroy"
+
+    argv: tuple[str, ...]
+    run_timeout_s: float
+    removed: str  # the id of the step that deletes the node
+
+
+class DestroyMachine:
+    """Destroy a removed node's machine with the user's command. After a crash, the command runs again."""
+
+    params = DestroyParams
+
+    def __init__(self) -> None:
+        self._finished: set[str] = set()
+
+    def probe(self, reader: ClusterReader, step: Step[DestroyParams]) -> Facts:
+        return {"node": find_node(reader, step.node) is not None}
+
+    def decide(self, facts: Facts, step: Step[DestroyParams], previous: Previous) -> Decision:
+        """Blocked while the node is in the cluster."""
+        if step.id in self._finished:
+            return Done("destroyed")
+        work = " ".join(step.params.argv)[:120]
+        if facts["node"]:
+            text = f"{step.node} is still a node, so its machine is not destroyed"
+            return Blocked(
+                text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=work
+            )
+        return Needed(work)
+
+    def apply(self, writer: ClusterWriter, step: Step[DestroyParams], facts: Facts, run: StepContext) -> None:
+        params = step.params
+        _call(writer, params, {"name": step.node, "address": params.address, "providerId": params.provider}, run)
+        self._finished.add(step.id)
+
+
+def _call(
+    writer: ClusterWriter, params: CreateParams | DestroyParams, request: dict[str, Any], run: StepContext
+) -> Completed:
+    """Run a user command on this machine, with `request` on standard input."""
+    run.guard()
+    host = writer.this_machine()
+    content = json.dumps(request).encode() + b"\n"
+    done = host.run(params.argv, timeout_s=params.run_timeout_s, sudo=False, stdin=content)
+    return check_result(host, done, remedy="fix the command, then resume")

@@ -1,0 +1,1 @@
+"""Kubernetes objects as files: read, write and compare them."""

@@ -1,0 +1,1 @@
+"""Install Kubernetes on a host with apt, dnf or plain files."""

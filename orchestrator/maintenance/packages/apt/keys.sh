@@ -1,0 +1,26 @@
+# The keys that apt verifies the Kubernetes repository with. `keys_in FILE` prints a keyring, or the keys within the
+# stanzas of Kubernetes if it is a source file.
+# Source: sources.list(5), Signed-By: files and fingerprints, separated by commas or spaces; in a stanza also a key.
+. ./maintenance/packages/apt/sources.sh
+keys_in() {
+  case $1 in
+    *.sources) in_sources only "" "$1" | sed -n '/BEGIN PGP PUBLIC KEY/,/END PGP PUBLIC KEY/p' ;;
+    *) cat -- "$1" ;;
+  esac
+}
+# `key_files` prints the files. Without Signed-By, these are all trusted keyrings that no package owns.
+key_files() {
+  own=$(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p')
+  [ -n "$own" ] || return 0
+  in_sources only "" $own | awk '
+    /^#/ { next }
+    /^[^ \t]/ { on = tolower($0) ~ /^signed-by:/; if (on) sub(/^[^:]*:/, "") }
+    on { print; next }
+    match($0, /signed-by=[^] \t]*/) { print substr($0, RSTART + 10, RLENGTH - 10) }' |
+    tr -s ', \t\r' '\n' | while read -r file; do case $file in /*) [ ! -f "$file" ] || echo "$file" ;; esac; done |
+    { cat; for file in $own; do case $file in *.sources) [ -z "$(keys_in "$file")" ] || echo "$file" ;; esac; done; } |
+    sort -u | grep . && return
+  for file in /etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*.gpg /etc/apt/trusted.gpg.d/*.asc; do
+    [ ! -f "$file" ] || dpkg-query -S "$file" > /dev/null 2>&1 || echo "$file"
+  done
+}

@@ -1,0 +1,31 @@
+# $1 a minor version
+# `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary directory `$dir`. It uses the
+# host's keys and settings.
+set -u
+. ./maintenance/packages/apt/sources.sh; . ./cluster/facts/temp_dir.sh
+mkdir -p "$dir/lists/partial" "$dir/parts"
+: > "$dir/none.list"
+part() { case $1 in */sources.list) echo main.list ;; *) echo "${1##*/}" ;; esac; }
+for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
+  in_sources only "$1" "$file" > "$dir/parts/$(part "$file")"
+done
+trust=
+# `with_key BASE64` makes `sandboxed` verify the repository with only this key, which the host gets later. "" is a no-op.
+with_key() {
+  [ -n "$1" ] || return 0
+  mkdir "$dir/keys"; echo "$1" | base64 -d > "$dir/keys/new.gpg"
+  chmod a+rX "$dir/keys" "$dir/keys/new.gpg"
+  trust="-o Dir::Etc::trusted=$dir/keys/new.gpg -o Dir::Etc::trustedparts=$dir/keys"
+  for file in "$dir"/parts/*; do
+    awk -v key="$dir/keys/new.gpg" '
+      /^[^ \t#]/ { on = tolower($0) ~ /^signed-by:/; if (on) print "Signed-By: " key }
+      !on || /^[ \t\r]*$/ { sub(/signed-by=[^] \t]*/, "signed-by=" key); print }' "$file" > "$dir/part" &&
+      mv "$dir/part" "$file"
+  done
+}
+sandboxed() {
+  program=$1; shift
+  "$program" -q -o Dir::Etc::sourcelist="$dir/none.list" -o Dir::Etc::sourceparts="$dir/parts" \
+    -o Dir::State::lists="$dir/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
+    -o APT::Sandbox::User=root -o Acquire::Retries=1 -o Acquire::http::Timeout=15 $trust "$@"
+}

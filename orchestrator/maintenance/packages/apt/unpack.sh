@@ -1,0 +1,22 @@
+# $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
+# With these arguments, `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
+. ./maintenance/packages/apt/sandbox.sh
+with_key "${4:-}"
+unpack() {
+  sandboxed apt-get update && cd "$dir" && sandboxed apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
+}
+# Otherwise, a problem with the kubelet package would only show after the drain. So simulate the installation now, with
+# all of the host's sources and lists, as `install.sh` does.
+simulated() {
+  sandboxed apt-get install -s -y --ignore-hold --allow-change-held-packages --no-remove \
+    -o Dir::Etc::sourceparts="$dir/all" "kubeadm=$1" "kubelet=$1" "kubectl=$1" $2
+}
+installable() {
+  mkdir "$dir/all"
+  for file in $files; do in_sources all "$1" "$file" > "$dir/all/$(part "$file")"; done
+  cp -s /var/lib/apt/lists/*_* "$dir/lists/" 2> /dev/null
+  some="${2%-*}-*"
+  simulated "$some" "" > "$dir/apt" 2>&1 || simulated "$some" "cri-tools kubernetes-cni" > /dev/null 2>&1 ||
+    echo "[ERROR Packages]: apt cannot install the packages: $(awk '/REMOVED:$|unmet dependencies:$/ { on = 1; print; next }
+      /^ / && on { print; next } { on = 0 } /^E: / { print }' "$dir/apt" | tr -s '\n ' ' ')"
+}

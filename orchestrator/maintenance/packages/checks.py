@@ -1,0 +1,54 @@
+"""Preflight checks of a host's package repository. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.limits import CERTIFICATE_EXPIRY_WARNING_S
+from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, SWITCHED_OFF, TRUSTED, AvailablePackages
+from orchestrator.maintenance.findings import Finding, Severity
+
+REPOSITORY, KEYRING = "https://pkgs.k8s.io/core:/stable:/v", "/etc/apt/keyrings/kubernetes-apt-keyring.gpg"
+
+
+def unusable_repository(
+    host: HostFacts, minor_version: str, available: AvailablePackages, severity: Severity, effect: str = ""
+) -> Finding:
+    """Return the finding for a repository that the host cannot use."""
+    text = f"cannot use the {minor_version} package repository: {available.error}{effect}"
+    if available.absent:
+        remedy = f"add {minor_version} to that repository or mirror, or use another one: {CHANGE_REPOSITORY}"
+    elif SWITCHED_OFF in available.error:
+        remedy = f"enable the repository in that file, or use another one: {CHANGE_REPOSITORY}"
+    elif host.source == "dnf":
+        remedy = f"check `dnf makecache` and /etc/yum.repos.d on {host.node}"
+    else:
+        remedy = (
+            "check the network and the signing key; to replace an expired key:\n"
+            f"{key_renewal(host, minor_version, next(iter(available.keys), KEYRING))}"
+        )
+    return Finding("Repository", severity, host.node, text, remedy)
+
+
+def key_renewal(host: HostFacts, minor_version: str, path: str) -> str:
+    """Return the command that fetches the repository's current key."""
+    # The key's expiry date is extended while its ID stays, and only newer minors may publish the extension. Source:
+    # kubernetes/release#3818.
+    entries = " ".join(entry for source in host.sources for entry in source.entries)
+    mirror = re.search(r"(https?://[^\s…]+/v)\d+\.\d+(/deb)/?(?:\s|$)", entries)
+    place = f"{mirror[1]}{minor_version}{mirror[2]}" if mirror else f"{REPOSITORY}{minor_version}/deb"
+    if path.endswith(".sources") or path == TRUSTED:  # these files contain more than this key
+        return f"replace the key in {path} with {place}/Release.key"
+    fetched = f"curl -fsSL {place}/Release.key"
+    # Source: apt-secure(8), sources.list(5): the name of a file with ASCII armor ends with `.asc`.
+    return f"`{fetched} -o {path}`" if path.endswith(".asc") else f"`{fetched} | gpg --dearmor --yes -o {path}`"
+
+
+def expiring_keys(host: HostFacts, expires: Mapping[str, float], minor_version: str, now: float) -> Iterator[Finding]:
+    """Yield a finding for each repository key that expires soon. `ends` maps key files to expiry times."""
+    for path, at in sorted(expires.items()):
+        if 0 < at - now < CERTIFICATE_EXPIRY_WARNING_S:
+            text = f"the package repository's signing key expires in {(at - now) / 86400:.0f} days: {path}"
+            yield Finding("RepositoryKey", Severity.WARNING, host.node, text, key_renewal(host, minor_version, path))

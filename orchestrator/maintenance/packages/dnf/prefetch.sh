@@ -1,0 +1,13 @@
+# Like apt/prefetch.sh. The packages go to dnf's own cache, where the installation finds them without a network.
+# Source: libdnf, `Repo::Impl::getHash`: the cache of a repository is named after its id and its URL. dnf.conf(5): without
+# `keepcache`, the next installation deletes all that was downloaded before, so that of kubeadm would delete the kubelet.
+. ./maintenance/packages/dnf/sandbox.sh; . ./maintenance/packages/images.sh
+version=$2 images=$3; shift 3
+umask 022; set -f
+despite_others -y -q --setopt=reposdir="$dir/all" --setopt=keepcache=1 --refresh \
+  install --downloadonly $(rpm_names "$@") > "$dir/said" 2>&1 || { without_credentials < "$dir/said" >&2; exit 1; }
+set +f
+[ "$images" = yes ] || exit 0
+file=$(find "$(dnf_cache)/" -name "kubeadm-$(echo "${version#v}" | tr - '~')-*.rpm" | sort -V | tail -n 1)
+if [ -z "$file" ]; then pull_images kubeadm "$version"; exit; fi
+check_signature "$file" >&2 && extract "$file" && pull_images "$dir/new/usr/bin/kubeadm" "$version"

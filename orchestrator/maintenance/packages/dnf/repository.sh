@@ -1,0 +1,4 @@
+# Like apt/repository.sh. dnf reads only files that end with `.repo`.
+set -u
+. ./maintenance/packages/dnf/sources.sh; . ./maintenance/packages/move_sources.sh
+move_sources "$1"

@@ -1,0 +1,17 @@
+# Like apt/unpack.sh. With the host's cache, dnf does not fetch the lists of all repositories.
+. ./maintenance/packages/dnf/sandbox.sh
+link_cache "$dir/cache"
+for id in $(repository_ids); do rm -rf -- "$dir/cache/$id"[-.]*; done
+unpack() {
+  if rpm -q --quiet "kubeadm-$2"; then mkdir -p "$dir/new/usr/bin"; cp /usr/bin/kubeadm "$dir/new/usr/bin"; return; fi
+  sandboxed all -y -q --setopt='*.gpgcheck=0' install --downloadonly "kubeadm-$2" > "$dir/dnf" 2>&1 ||
+    { without_credentials < "$dir/dnf"; return 1; }
+  file=$(find "$dir/cache" -type f -name "kubeadm-$2.*.rpm" | sed 1q)
+  check_signature "$file" && extract "$file"
+}
+# Source: dnf(8): with --assumeno, dnf exits with code 1 even if it could install the packages.
+installable() {
+  sandboxed all --assumeno install "kubeadm-$2" "kubelet-${2%-*}-*" "kubectl-${2%-*}-*" > "$dir/dnf" 2>&1 ||
+    grep -q -i 'operation aborted' "$dir/dnf" ||
+    echo "[ERROR Packages]: dnf cannot install the packages: $(sed -n '/^Error:\|^Failed to resolve/,$p' "$dir/dnf" | tr -s '\n ' ' ')"
+}

@@ -1,0 +1,68 @@
+"""The local cache of downloaded and unpacked files. A resumed run needs them again."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import tarfile
+import tempfile
+import time
+import zlib
+from collections.abc import Callable
+from pathlib import Path, PurePosixPath
+
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.packages.files.facts import PROGRAMS
+from orchestrator.paths import user_directory
+
+#: Entries that nothing used for this long are deleted.
+KEPT_S = 30 * 86400.0
+#: Anything larger is not a Kubernetes release: the server archive holds about 1 GiB.
+MOST_BYTES = 16 << 30
+MOST_FILES = 100_000
+
+
+def cached(key: str, fill: Callable[[Path], None]) -> Path:
+    """Return the directory of a checksum or an image ID. `fill` writes its files, unless it is there already."""
+    root = user_directory("XDG_CACHE_HOME", ".cache") / "files"
+    entry = root / key.rpartition(":")[2][:32]
+    try:
+        if entry.is_dir():
+            os.utime(entry)
+            return entry
+        root.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for old in root.iterdir():
+            with contextlib.suppress(FileNotFoundError):  # another process was faster
+                if time.time() - old.stat().st_mtime > KEPT_S:
+                    shutil.rmtree(old, ignore_errors=True)
+        with tempfile.TemporaryDirectory(dir=root, prefix="part-") as part:
+            (files := Path(part, "files")).mkdir()
+            fill(files)
+            if not entry.is_dir():
+                files.rename(entry)
+    except OSError as err:
+        text = f"cannot write to {root}: {err.strerror or err}"
+        raise BadUsage(text, remedy="free up space there, or set XDG_CACHE_HOME to another directory") from err
+    return entry
+
+
+def unpack(archive: Path, shown: str, into: Path) -> None:
+    """Unpack the binaries, image archives and `version` files of a tar archive. Links and other files are skipped."""
+    remedy = "use a release archive, such as kubernetes-server-linux-amd64.tar.gz"
+    size_bytes = 0
+    try:
+        with tarfile.open(archive, "r|*") as tar:
+            for number, member in enumerate(tar):
+                size_bytes += member.size
+                if size_bytes > MOST_BYTES or number > MOST_FILES:
+                    text = f"{shown} contains more than {MOST_BYTES >> 30} GiB or {MOST_FILES} files"
+                    raise BadUsage(text, remedy=remedy)
+                path = PurePosixPath(member.name.lstrip("/"))
+                wanted = path.name in (*PROGRAMS, "version") or path.suffix == ".tar"
+                if wanted and member.isfile() and ".." not in path.parts and (content := tar.extractfile(member)):
+                    (into / path).parent.mkdir(parents=True, exist_ok=True)
+                    with (into / path).open("wb") as file:
+                        shutil.copyfileobj(content, file, 1 << 20)
+    except (tarfile.TarError, EOFError, zlib.error) as err:
+        raise BadUsage(f"{shown} is damaged, or is not a tar archive: {err}", remedy=remedy) from err

@@ -1,0 +1,60 @@
+"""Verify files by the checksums that come with them."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from orchestrator.errors import Refused
+from orchestrator.maintenance.packages.files.facts import listed_checksum
+from orchestrator.text import decode_text
+
+#: A larger file is not a checksum file.
+MOST_BYTES = 4 << 20
+_LISTS = ("SHA256SUMS", "SHA512SUMS", "sha256sums", "sha256sums.txt", "SHA256SUMS.txt")
+
+
+def digest(path: Path, algorithm: str = "sha256") -> str:
+    """Return the checksum of a file."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, algorithm).hexdigest()
+
+
+def expected_checksum(path: str, read: Callable[[str], bytes | None], shown: str) -> str:
+    """Find the checksum of a file: next to it, or in a list in its directory or above.
+
+    `read` returns a file by a path like `path`, or None. `shown` is the file's name in messages.
+    """
+    for name, listed in _places(path):
+        try:
+            text = decode_text(read(name) or b"")
+        except UnicodeDecodeError:
+            continue
+        if found := listed_checksum(text, listed, alone=not listed):
+            return found
+    name = path.rpartition("/")[2]
+    raise Refused(
+        f"{shown} has no checksum; nothing was changed",
+        remedy=f"put the publisher's {name}.sha256 next to it, or a SHA256SUMS that lists it",
+    )
+
+
+def _places(path: str) -> Iterator[tuple[str, str]]:
+    """Yield the files that may have the checksum, each with the name that a list would have for `path`."""
+    yield from ((f"{path}.{ending}", "") for ending in ("sha256", "sha512", "sha256sum"))
+    parts = path.split("/")
+    for depth in reversed(range(len(parts))):
+        yield from (("/".join([*parts[:depth], name]), "/".join(parts[depth:])) for name in _LISTS)
+
+
+def verify(file: Path, expected: str, shown: str) -> str:
+    """Return the SHA-256 of a file, or raise if the file does not have the expected SHA-256 or SHA-512."""
+    sha256 = digest(file)
+    actual = sha256 if len(expected) == len(sha256) else digest(file, "sha512")
+    if actual != expected:
+        raise Refused(
+            f"{shown} has the wrong checksum: got {actual[:16]}…, expected {expected[:16]}…; nothing was changed",
+            remedy="download the file and its checksum again",
+        )
+    return sha256

@@ -1,0 +1,100 @@
+"""Binaries and image archives in a local directory, in any layout."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube.versions import Version
+from orchestrator.maintenance.packages.files import cache, checksums
+from orchestrator.maintenance.packages.files.facts import ETCD, PROGRAMS, architecture_in, architecture_of, version_in
+
+ARCHIVES = (".tar.gz", ".tgz", ".tar.xz", ".tar.bz2")
+
+
+@dataclass(frozen=True, slots=True)
+class FoundFile:
+    """A binary or an image archive, not verified yet."""
+
+    name: str  # of the binary; "" for an image archive
+    version: Version | None  # None if unknown
+    architecture: str  # "" for an image archive without one in its path
+    path: Path
+    root: Path | None  # checksums are searched up to here; None if the file is from something that was verified
+
+    def verified(self) -> str:
+        """Return the file's SHA-256, or raise if that is not the one that comes with the file."""
+        try:
+            return _verify(self.path, self.root) if self.root else checksums.digest(self.path)
+        except OSError as err:
+            raise _unreadable(self.path, err) from err
+
+
+def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Iterator[FoundFile]:
+    """Find binaries and image archives, including those in release archives. `label` may contain their version."""
+    seen = 0
+    for directory, directories, names in os.walk(root):
+        directories.sort()
+        seen += len(names) + 1
+        if seen > cache.MOST_FILES:
+            raise BadUsage(f"{root} has more than {cache.MOST_FILES} files", remedy="pass only the release's directory")
+        for name in sorted(names):
+            path = Path(directory, name)
+            if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
+                yield from read_archive(path, root)
+            elif (name in PROGRAMS or name.endswith(".tar")) and path.is_file():
+                labeled_path = f"{label or root.resolve().name}/{path.relative_to(root)}"
+                yield from _describe(path, root, labeled_path, trusted=trusted)
+
+
+def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
+    """Verify a tar archive, and find what is in it."""
+    try:
+        sha256 = _verify(path, root)
+    except OSError as err:
+        raise _unreadable(path, err) from err
+    label = f"{root.resolve().name}/{path.relative_to(root)}"
+    return read_directory(cache.cached(sha256, partial(cache.unpack, path, str(path))), trusted=True, label=label)
+
+
+def _describe(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> Iterator[FoundFile]:
+    name = "" if path.suffix == ".tar" else path.name
+    try:
+        with path.open("rb") as file:
+            architecture = architecture_of(file.read(20)) if name else architecture_in(labeled_path)
+    except OSError as err:
+        raise _unreadable(path, err) from err
+    # The name of an image archive may have the image's own version, as `coredns-v1.12.1.tar`.
+    version = version_in(labeled_path.rpartition("/")[0], name)
+    if name not in ETCD:
+        version = _stated_version(path, root) or version
+    if architecture or not name:
+        yield FoundFile(name, version, architecture, path, None if trusted else root)
+
+
+def _stated_version(path: Path, root: Path) -> Version | None:
+    # Source: Kubernetes, `build/lib/release.sh`: the archives of a release have the file `kubernetes/version`.
+    for directory in path.relative_to(root).parents:
+        if content := _read(root, f"{directory}/version"):
+            return version_in(content.decode(errors="replace").replace("\0", ""), "kubelet")
+    return None
+
+
+def _verify(path: Path, root: Path) -> str:
+    expected = checksums.expected_checksum(path.relative_to(root).as_posix(), partial(_read, root), str(path))
+    return checksums.verify(path, expected, str(path))
+
+
+def _read(root: Path, name: str) -> bytes | None:
+    if not (root / name).is_file():
+        return None
+    with (root / name).open("rb") as file:
+        return file.read(checksums.MOST_BYTES)
+
+
+def _unreadable(path: Path, err: OSError) -> BadUsage:
+    return BadUsage(f"cannot read {path}: {err.strerror or err}", remedy="check the file's permissions")

@@ -1,0 +1,121 @@
+"""The binaries and images that `--files` provides: directories, archives, mirrors and node images."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from functools import cache
+from pathlib import Path
+
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.packages.files import mirror
+from orchestrator.maintenance.packages.files.directory import ARCHIVES, FoundFile, read_archive, read_directory
+from orchestrator.maintenance.packages.files.facts import ETCD, ImageArchive, ProgramFile, qualified_image
+from orchestrator.maintenance.packages.files.node_image import read_node_image
+
+FORMS = "a directory, an archive, a URL, or image:NODE-IMAGE"
+_MANIFEST_BYTES = 1 << 20
+
+
+class ReleaseFiles:
+    """The files in these locations. The first location with a file wins. Files are verified when they are used."""
+
+    def __init__(self, locations: Sequence[str], say: Callable[[str], None]) -> None:
+        self.shown = ", ".join(locations)
+        self._found: list[FoundFile] = []
+        self._mirrors: list[mirror.Mirror] = []
+        self._node_images: dict[str, set[str]] = {}  # image -> the architectures that were read, or tried
+        self._say = say
+        self._mutex = threading.Lock()
+        self._verified = cache(FoundFile.verified)
+        self._download = cache(mirror.Mirror.file)
+        self._image_names = cache(_image_names)
+        for location in locations:
+            self._add(location, say)
+
+    def _add(self, location: str, say: Callable[[str], None]) -> None:
+        path = Path(location).expanduser().absolute()
+        if location.startswith("image:"):
+            image = location.removeprefix("image:")
+            found = read_node_image(image, say)
+            self._found += found
+            self._node_images[image] = {file.architecture for file in found}
+        elif location.lower().startswith(("http://", "https://")):
+            server, _, name = location.rpartition("/")
+            if name.endswith(ARCHIVES):
+                self._found += mirror.Mirror(server, say).archive(name)
+            else:
+                self._mirrors.append(mirror.Mirror(location, say))
+        elif location and path.is_dir():
+            self._found += read_directory(path)
+        elif path.is_file():
+            self._found += read_archive(path, path.parent)
+        else:
+            raise BadUsage(f'invalid --files "{location}": no such file or directory', remedy=f"use {FORMS}")
+
+    def versions(self, name: str, wanted: Iterable[str] = ()) -> frozenset[Version]:
+        """Return the versions of a binary. `wanted` lists the minor or exact versions of interest.
+
+        A mirror can only be queried for these. A file without a version in its path is assumed to have an exact one
+        among them; the host verifies that before it uses the binary.
+        """
+        asked = list(wanted)
+        exact = [parse(text) for text in asked if text.count(".") > 1]
+        found = [v for file in self._found if file.name == name for v in ([file.version] if file.version else exact)]
+        found += [server.version(text) for server in self._mirrors for text in asked if name not in ETCD]
+        return frozenset(version for version in found if version)
+
+    def program(self, name: str, version: Version, architecture: str) -> ProgramFile:
+        """Return a verified binary."""
+        self._read_node_images(architecture)
+        fitting = [f for f in self._found if (f.name, f.architecture) == (name, architecture)]
+        file = next((f for wanted in (version, None) for f in fitting if f.version == wanted), None)
+        if file := file or self._from_mirror(name, version, architecture):
+            return ProgramFile(name, str(version), str(file.path), self._verified(file))
+        raise Refused(
+            f"{self.shown} does not contain {name} {version} for linux/{architecture}; nothing was changed",
+            remedy=f"add it with its checksum, as {version}/bin/linux/{architecture}/{name} and {name}.sha256",
+        )
+
+    def images(self, version: Version, architecture: str) -> tuple[ImageArchive, ...]:
+        """Return the verified image archives of a Kubernetes version, and those without a version."""
+        self._read_node_images(architecture)
+        files = [f for f in self._found if not f.name and f.version in (version, None)]
+        files = [file for file in files if file.architecture in (architecture, "")]
+        files += [f for name in mirror.IMAGES if (f := self._from_mirror(f"{name}.tar", version, architecture))]
+        named = [(file, names) for file in files if (names := self._image_names(file.path))]
+        return tuple(ImageArchive(names, str(file.path), self._verified(file)) for file, names in named)
+
+    def images_of_node(self, version: Version, architecture: str, *, control_plane: bool) -> tuple[ImageArchive, ...]:
+        """Return the image archives that a control plane node or a worker needs."""
+        return tuple(each for each in self.images(version, architecture) if control_plane or each.for_workers)
+
+    def _read_node_images(self, architecture: str) -> None:
+        """Read the node images again for a host's architecture, unless some location has its binaries already."""
+        with self._mutex:
+            if any(file.name == "kubelet" and file.architecture == architecture for file in self._found):
+                return
+            for image, read in self._node_images.items():
+                if architecture not in read:
+                    self._found += read_node_image(image, self._say, architecture)
+                    read.add(architecture)
+
+    def _from_mirror(self, name: str, version: Version, architecture: str) -> FoundFile | None:
+        return next((f for server in self._mirrors if (f := self._download(server, name, version, architecture))), None)
+
+
+def _image_names(path: Path) -> tuple[str, ...]:
+    """Return the names of the images in an archive, as containerd will have them; none if it is another archive."""
+    # Source: Docker image specification 1.3, `manifest.json`: `docker save` and `ctr images export` write it.
+    try:
+        with tarfile.open(path) as tar:
+            member = next((m for m in tar if m.name.removeprefix("./") == "manifest.json"), None)
+            manifest = tar.extractfile(member) if member else None
+            entries = json.loads(manifest.read(_MANIFEST_BYTES)) if manifest else []
+            names = [str(name) for entry in entries for name in entry["RepoTags"] or ()]
+    except (OSError, tarfile.TarError, EOFError, ValueError, KeyError, TypeError) as err:
+        raise BadUsage(f"{path} is not an image archive: {err}", remedy="create it again with `docker save`") from err
+    return tuple(map(qualified_image, names))

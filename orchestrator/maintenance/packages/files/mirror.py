@@ -1,0 +1,141 @@
+"""Download binaries from a web server with the layout of dl.k8s.io/release, or one archive from any."""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Callable, Iterator
+from functools import cache, partial
+from pathlib import Path
+from urllib.parse import unquote, urljoin, urlsplit
+
+import urllib3
+
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube import proxies
+from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.packages.files import checksums
+from orchestrator.maintenance.packages.files.cache import MOST_BYTES, cached, unpack
+from orchestrator.maintenance.packages.files.directory import FoundFile, read_directory
+
+#: The image archives that are looked for. Kubernetes publishes the first four.
+IMAGES = (*CONTROL_PLANE, "kube-proxy", "etcd", "coredns", "pause")
+_TIMEOUT = urllib3.Timeout(connect=15.0, read=60.0)
+_RETRIES = urllib3.Retry(3, redirect=False, backoff_factor=0.5, status_forcelist=(429, 500, 502, 503, 504))
+_REDIRECTS = 5
+
+
+class Mirror:
+    """A web server with releases. Only this machine connects to it."""
+
+    def __init__(self, url: str, say: Callable[[str], None]) -> None:
+        if not proxies.is_url(url):
+            raise BadUsage(f'invalid --files "{url}"', remedy="a URL looks like https://dl.k8s.io/release")
+        if "@" in urlsplit(url).netloc:
+            remedy = "put the user name and password in ~/.netrc"
+            raise BadUsage("the --files URL contains credentials, which other local users can see", remedy=remedy)
+        self.url, self._say = url.rstrip("/"), say
+        self._read = cache(self._read_uncached)
+
+    def version(self, wanted: str) -> Version | None:
+        """Return the version if the server has it, or its newest of a minor version such as `1.37`."""
+        # Source: kubernetes.io, "Download Kubernetes": `stable-1.37.txt` has the newest release of a minor version.
+        version = parse(wanted)
+        if version and wanted.removeprefix("v") == minor(version):
+            version = parse((self._read(f"stable-{minor(version)}.txt") or b"").decode(errors="replace").strip())
+        return version
+
+    def file(self, name: str, version: Version, architecture: str) -> FoundFile | None:
+        """Download a binary, or the image archive `NAME.tar`; None if the server does not have it."""
+        path = f"{version}/bin/linux/{architecture}/{name}"
+        if not self._has(path):
+            return None
+        directory = self._fetch(path, lambda file, into: file.rename(into / name))
+        return FoundFile("" if name.endswith(".tar") else name, version, architecture, directory / name, None)
+
+    def archive(self, name: str) -> Iterator[FoundFile]:
+        """Download a tar archive, and find what is in it."""
+        shown = f"{self.url}/{name}"
+        if not self._has(name):
+            raise Refused(f"{shown} was not found", remedy="check the URL")
+        directory = self._fetch(name, lambda file, into: unpack(file, shown, into))
+        return read_directory(directory, trusted=True, label=unquote(urlsplit(shown).path))
+
+    def _fetch(self, path: str, keep: Callable[[Path, Path], object]) -> Path:
+        shown = f"{self.url}/{path}"
+        expected = checksums.expected_checksum(path, self._read, shown)
+
+        def fill(into: Path) -> None:
+            self._say(f"Downloading {shown}")
+            file = into.with_name("download")
+            with file.open("wb") as output:
+                self._get("GET", path, MOST_BYTES, output.write)
+            checksums.verify(file, expected, shown)
+            keep(file, into)
+
+        return cached(expected, fill)
+
+    def _has(self, path: str) -> bool:
+        return self._get("HEAD", path, 0, len)
+
+    def _read_uncached(self, path: str) -> bytes | None:
+        content = bytearray()
+        return bytes(content) if self._get("GET", path, checksums.MOST_BYTES, content.extend) else None
+
+    def _get(self, method: str, path: str, most_bytes: int, write: Callable[[bytes], object]) -> bool:
+        """Send a request. Return False if the file does not exist."""
+        url = shown = f"{self.url}/{path}"
+        remedy = "check that this machine can reach the server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc are used"
+        try:
+            for _ in range(_REDIRECTS):
+                with _connections(url) as pool:
+                    request = partial(pool.request, timeout=_TIMEOUT, retries=_RETRIES, redirect=False)
+                    answer = request(method, url, headers=_login(url), preload_content=False, decode_content=False)
+                    if location := answer.get_redirect_location():
+                        url = urljoin(url, location)
+                        continue
+                    # Source: Amazon S3, GetObject: without the right to list, a missing file is 403.
+                    if answer.status in (403, 404):
+                        return False
+                    if answer.status != 200:
+                        raise Refused(f"{shown}: {answer.status} {answer.reason}", remedy=remedy)
+                    for piece in answer.stream(1 << 20, decode_content=False):
+                        most_bytes -= len(piece)
+                        if most_bytes < 0:
+                            raise Refused(f"{shown} is too large", remedy="check the URL")
+                        write(piece)
+                    return True
+        except urllib3.exceptions.HTTPError as err:
+            raise Refused(f"cannot download {shown}: {getattr(err, 'reason', err)}", remedy=remedy) from err
+        raise Refused(f"{shown} redirects more than {_REDIRECTS} times", remedy="check the URL")
+
+
+def _connections(url: str) -> urllib3.PoolManager:
+    proxy = proxies.of_environment(url, os.environ)
+    if not proxy:
+        return urllib3.PoolManager()
+    if proxy.startswith("socks"):
+        from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415  rare
+
+        return SOCKSProxyManager(proxy)
+    parts = urlsplit(proxy)
+    login = _basic(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
+    return urllib3.ProxyManager(proxies.shown(proxy), proxy_headers={"Proxy-Authorization": login} if login else {})
+
+
+def _login(url: str) -> dict[str, str]:
+    """Return the header with the credentials that `~/.netrc` has for the server, as curl and apt do."""
+    import netrc  # noqa: PLC0415  rare
+
+    try:
+        found = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
+    except FileNotFoundError:
+        return {}
+    except (OSError, netrc.NetrcParseError):  # its message may have a password
+        raise BadUsage("cannot read ~/.netrc", remedy="check its syntax, and run: chmod 600 ~/.netrc") from None
+    return {"Authorization": _basic(found[0], found[2] or "")} if found else {}
+
+
+def _basic(user: str, password: str) -> str:
+    return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"

@@ -1,0 +1,30 @@
+# Follows an `unpack.sh`, with its arguments: runs the preflight checks of the new kubeadm.
+# $5 the checks whose errors are only warnings, if any
+. ./cluster/facts/frame.sh; . ./maintenance/packages/images.sh
+unpack "$@" > "$dir/said" 2>&1 || { head failed; body < "$dir/said"; exit 0; }
+export KUBEADM_UPGRADE_DRYRUN_DIR="$dir/dry"
+ignore=${5:+--ignore-preflight-errors=$5}
+# Source: kubeadm 1.32 is the first whose `upgrade apply` has phases (kubernetes#126032).
+check() {
+  case $1 in
+    *-rc.*) early=--allow-release-candidate-upgrades ;;
+    *-*) early=--allow-experimental-upgrades ;;
+    *) early= ;;
+  esac
+  if [ ! -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
+    "$dir/new/usr/bin/kubeadm" upgrade node phase preflight $ignore
+  elif "$dir/new/usr/bin/kubeadm" upgrade apply --help | grep -q preflight; then
+    "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $ignore $early "$1"
+  else
+    "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $early "$1"
+  fi
+}
+if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
+  wanted "$dir/new/usr/bin/kubeadm" "$3" > "$dir/images" 2> "$dir/why"; rc=$?
+  head wanted "$rc"; without_unused_pause < "$dir/images" | body
+  head unlisted; tail -n 3 "$dir/why" | body
+fi
+check "$3" > "$dir/said" 2>&1; rc=$?
+installable "$@" >> "$dir/said"
+head preflight "$rc"; grep -E '\[(ERROR|WARNING) ' "$dir/said" | body
+head end; tail -n 3 "$dir/said" | body

@@ -1,0 +1,56 @@
+"""The sources of a host's binaries. Each has a directory of scripts with the same names and arguments.
+
+| script          | does |
+|-----------------|------|
+| `installed.sh`  | prints the installed versions, holds, unfinished work, and repositories, for `queries.LOOK` |
+| `offers.sh`     | prints the versions that the repository of a minor version offers |
+| `unpack.sh`     | puts a new kubeadm into a temporary directory, for its preflight checks |
+| `prefetch.sh`   | downloads packages, and the images of a control plane, while the node is in service |
+| `repository.sh` | changes to the repository of another minor version |
+| `install.sh`    | installs newer or older versions, and leaves holds as they were |
+
+Plain files have no repository: `files/locations.py` finds them, and `maintenance/packages/staging_steps.py` sends them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import Query, define
+from orchestrator.shell import script
+
+
+@dataclass(frozen=True, slots=True)
+class ProgramSource:
+    """One way to get binaries onto a host."""
+
+    name: str  # as `HostFacts.source`, and the directory of the scripts
+    checks: str  # commands that show why an installation fails, for hints
+    versions: str  # a command that lists the versions that a host can get
+
+    @property
+    def offers(self) -> Query:
+        """The query for what the repository of a minor version offers. `FILES` has none."""
+        return define("offers", self.script("offers"), 120.0)
+
+    @property
+    def preflight(self) -> Query:
+        """The query for the preflight of another version's kubeadm, which is not installed."""
+        return define("preflight", script(__file__, f"{self.name}/unpack.sh", "preflight.sh"), 180.0)
+
+    def script(self, name: str) -> str:
+        """Return a script of the source, such as `prefetch`."""
+        return script(__file__, f"{self.name}/{name}.sh")
+
+    def install(self, then: str = "", *, older: bool = False) -> str:
+        """Return the script that installs packages, and restarts a kubelet among them, or runs `then` instead."""
+        before = ("allow_downgrades.sh",) if older else ()
+        return script(__file__, *before, f"{self.name}/install.sh", *(() if then else ("restart_kubelet.sh",))) + then
+
+
+APT = ProgramSource("apt", "`dpkg --audit`, `df -h` and `apt-get update`", "apt-cache madison kubeadm")
+DNF = ProgramSource(
+    "dnf", "`dnf check`, `df -h` and `dnf makecache`", "dnf repoquery --setopt='disable_excludes=all,*' kubeadm"
+)
+FILES = ProgramSource("files", "`df -h`", "ls $(dirname $(which kubelet))/.orchestrator")
+SOURCES = {source.name: source for source in (APT, DNF, FILES)}

@@ -1,0 +1,243 @@
+"""Steps for the packages of a node: download, repository, installation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from orchestrator.cluster.facts import packages, queries
+from orchestrator.cluster.facts.host import HostFacts, parse_host
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId, JobStatus
+from orchestrator.engine.host import Completed, check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import CommandTimedOut, CommandVanished, FactUnreadable
+from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.packages.sources import FILES, SOURCES, ProgramSource
+
+REPOSITORY_TIMEOUT_S = 120.0
+
+
+def target_version(step: Step[Any]) -> Version:
+    """Return the version in a step's parameters."""
+    version = parse(step.params.version)
+    if version is None:
+        raise FactUnreadable(f'invalid version "{step.params.version}" in the plan', remedy="start a new run")
+    return version
+
+
+def wanted_version(step: Step[Any]) -> Version | None:
+    """Return the version in a step's parameters; None if any version is fine."""
+    return target_version(step) if step.params.version else None
+
+
+def host_facts(reader: ClusterReader, node: str) -> HostFacts:
+    """Read the versions and packages of a node's host."""
+    return parse_host(node, reader.ask(node, queries.LOOK))
+
+
+def package_state(host: HostFacts, names: tuple[str, ...]) -> dict[str, Any]:
+    """Return versions, holds and unfinished work of packages, as JSON values."""
+    installed = {name: host.packages[name] for name in names if name in host.packages}
+    return {
+        "installed": {name: str(p.version and replace(p.version, vendor="")) for name, p in installed.items()},
+        # Dependencies, too: the installation may change them.
+        "held": sorted(
+            name for name, p in host.packages.items() if p.held and name in (*installed, *packages.DEPENDENCIES)
+        ),
+        "whole": all(p.whole for p in installed.values()) and len(installed) == len(names),
+        "unfinished": host.unfinished,
+        "source": host.source,
+        "sources": [source.path for source in host.sources if source.used],
+    }
+
+
+def source_of(facts: Facts) -> ProgramSource:
+    """Return where a host's binaries come from, according to its `package_state`."""
+    return SOURCES[facts["source"]]
+
+
+def package_problem(facts: Facts, names: tuple[str, ...], version: Version, held_before: list[str]) -> str:
+    """Return why packages are not installed as they should be; "" when they are."""
+    installed = {name: facts["installed"].get(name, "not installed") for name in names}
+    wrong = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
+    if wrong:
+        return f"{', '.join(wrong)} → {version}"
+    if not facts["whole"]:
+        return "partly installed"
+    lost = sorted(set(held_before) - set(facts["held"]))
+    return f"no longer held: {', '.join(lost)}" if lost else ""
+
+
+def job_status(reader: ClusterReader, step: Step[Any]) -> JobStatus:
+    """Return the status of the command that the step started earlier."""
+    return reader.job_status(step.node, JobId(step.params.plan, step.id))
+
+
+def run_job(
+    writer: ClusterWriter,
+    step: Step[Any],
+    argv: Sequence[str],
+    run: StepContext,
+    *,
+    timeout_s: float = 0.0,
+    restart: bool = False,
+    on_line: Callable[[str], None] | None = None,
+) -> Completed:
+    """Run the step's command to completion, even if the connection breaks. By default it has the step's timeout."""
+
+    def report(err: Exception, pause_s: float) -> None:
+        run.emit("retry.scheduled", level="warning", why=str(err), in_s=round(pause_s, 1))
+
+    job, limit_s = JobId(step.params.plan, step.id), timeout_s or step.timeout_s or 0.0
+    return writer.run_to_completion(
+        step.node, argv, job, timeout_s=limit_s, restart=restart, on_line=on_line, waiting=report
+    )
+
+
+class PackagesParams(Params, frozen=True):
+    """Packages, and the version that they get."""
+
+    version: str
+    packages: tuple[str, ...]
+
+
+class PrefetchParams(PackagesParams, frozen=True):
+    """`images`: also pull the control plane images."""
+
+    ACTION = "packages.prefetch"
+
+    images: bool
+
+
+class PrefetchPackages:
+    """Download packages, and the control plane images, while the node is in service."""
+
+    params = PrefetchParams
+
+    def probe(self, reader: ClusterReader, step: Step[PrefetchParams]) -> Facts:
+        state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
+        return {**state, "fetched": job_status(reader, step).succeeded}
+
+    def decide(self, facts: Facts, step: Step[PrefetchParams], previous: Previous) -> Decision:
+        version = target_version(step)
+        if not package_problem(facts, tuple(step.params.packages), version, []):
+            return Done(f"{version} is installed")
+        if facts["fetched"]:
+            return Done("downloaded")
+        if source_of(facts) is FILES:
+            return Needed(f"pull any missing {version} images")
+        if not facts["sources"]:
+            return _no_repository(step.node)
+        return Needed(f"download the {version} packages{' and images' if step.params.images else ''}")
+
+    def apply(self, writer: ClusterWriter, step: Step[PrefetchParams], facts: Facts, run: StepContext) -> None:
+        """Download. Nothing is installed, and the host's repositories stay as they are."""
+        version = target_version(step)
+        run.guard()
+        images = "yes" if step.params.images else "no"
+        prefetch = source_of(facts).script("prefetch")
+        argv = ["sh", "-c", prefetch, "sh", minor(version), str(version), images, *_with_versions(step)]
+        remedy = f"check that {step.node} can reach its package repository and registry"
+        check_result(writer.host(step.node), run_job(writer, step, argv, run), remedy=remedy)
+
+
+class RepositoryParams(Params, frozen=True):
+    """A minor version, such as `1.37`."""
+
+    ACTION = "packages.repository"
+
+    minor: str
+
+
+class SetPackageRepository:
+    """Switch to the repository of a minor version. The old file stays as `FILE.v1.36.bak`; apt and dnf ignore it."""
+
+    params = RepositoryParams
+
+    def probe(self, reader: ClusterReader, step: Step[RepositoryParams]) -> Facts:
+        host = host_facts(reader, step.node)
+        return {"source": host.source, "sources": {s.path: list(s.minors) for s in host.sources if s.used}}
+
+    def decide(self, facts: Facts, step: Step[RepositoryParams], previous: Previous) -> Decision:
+        """Done when the files refer only to this minor version, or none: then one repository has all of them."""
+        if not facts["sources"]:
+            return _no_repository(step.node)
+        minors = {name for names in facts["sources"].values() for name in names}
+        others = sorted(minors - {step.params.minor})
+        if not others:
+            return Done(
+                f"the repository is for {step.params.minor}" if minors else "the repository has all minor versions"
+            )
+        return Needed(f"switch from {', '.join(others)} to {step.params.minor}")
+
+    def apply(self, writer: ClusterWriter, step: Step[RepositoryParams], facts: Facts, run: StepContext) -> None:
+        """Change the source files on the host: they may contain credentials, which must not leave it."""
+        run.guard()
+        host = writer.host(step.node)
+        argv = ["sh", "-c", source_of(facts).script("repository"), "sh", step.params.minor]
+        done = host.run(argv, timeout_s=REPOSITORY_TIMEOUT_S, repeatable=True)
+        check_result(host, done, remedy=f"check {source_of(facts).checks} on {step.node}, then resume")
+        writer.host(step.node)  # drops cached facts
+
+
+class InstallParams(PackagesParams, frozen=True):
+    """What is installed."""
+
+    ACTION = "packages.install"
+
+
+class InstallPackages:
+    """Install packages of a version. Held packages are held again."""
+
+    params = InstallParams
+
+    def probe(self, reader: ClusterReader, step: Step[InstallParams]) -> Facts:
+        state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
+        return {**state, "trace": job_status(reader, step).state}
+
+    def decide(self, facts: Facts, step: Step[InstallParams], previous: Previous) -> Decision:
+        version, before = target_version(step), previous.get(step.id, facts)
+        problem = package_problem(facts, tuple(step.params.packages), version, before["held"])
+        return Needed(problem) if problem else Done(f"{version} is installed")
+
+    def apply(self, writer: ClusterWriter, step: Step[InstallParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        install(writer, step, facts, run)
+
+
+def install(
+    writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *, command: str = "", remedy: str = ""
+) -> None:
+    """Install the step's packages by `command`, a script of `ProgramSource.install`."""
+    held = " ".join(run.before.get("held", facts["held"]))
+    command = command or source_of(facts).script("install")
+    argv = ["sh", "-c", command, "sh", held, " ".join(facts["sources"]), *_with_versions(step)]
+    done = run_installation(writer, step, argv, facts, run)
+    remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
+    check_result(writer.host(step.node), done, remedy=remedy)
+
+
+def run_installation(
+    writer: ClusterWriter, step: Step[Any], argv: Sequence[str], facts: Facts, run: StepContext
+) -> Completed:
+    """Run the step's command, which installs packages. `facts["trace"]` is the state of an earlier attempt."""
+    try:  # a command that succeeded is repeated, since the packages are not as they should be
+        return run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
+    except (CommandTimedOut, CommandVanished) as err:
+        err.remedy = f"check that {step.node} is up, then resume the run"
+        raise
+
+
+def _with_versions(step: Step[Any]) -> list[str]:
+    """Return the step's packages as the scripts of all sources take them: `kubelet=1.37.2-*`."""
+    return [f"{name}={packages.pattern(target_version(step))}" for name in step.params.packages]
+
+
+def _no_repository(node: str) -> Blocked:
+    return Blocked(
+        f"{node}: no Kubernetes package repository (…/core:/stable:/v1.36/) is configured, and no other"
+        " repository offers kubeadm",
+        f"update the package lists on {node}, or add a repository: {packages.CHANGE_REPOSITORY}",
+    )

@@ -1,0 +1,1 @@
+"""Read playbooks and run their steps."""

@@ -1,0 +1,138 @@
+"""Turn the steps of a playbook into command lines. The commands and flags are those of the command line itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.maintenance.playbooks.elsewhere import elsewhere
+from orchestrator.maintenance.playbooks.file import Task, Text, near
+from orchestrator.text import names
+from orchestrator.yaml_file import Mistake
+
+#: Commands that cannot be steps.
+NOT_STEPS = frozenset(
+    {"play", "rehearse", "schedule", "resume", "undo", "release", "help", "completion", "config", "version"}
+)
+#: Options that apply to the whole playbook.
+OF_PLAY = frozenset(
+    {"--yes", "--dry-run", "--kubeconfig", "--context", "--owner", "--config", "--inventory", "--window"}
+)
+#: Keys that mean the argument, although the command also has an option of that name.
+_ARGUMENT_WINS = frozenset(
+    {("certificates renew", "node"), *((f"upgrade {name}", "nodes") for name in ("plan", "apply", "finish"))}
+)
+#: Keys of arguments that have been renamed.
+_OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}
+#: The most names that an error lists.
+_MOST_NAMES = 40
+_ON, _OFF = frozenset({"true", "yes", "on", "1", ""}), frozenset({"false", "no", "off", "0"})
+
+
+def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
+    """Return the command line of a step, without the program's name, and the mistakes in it."""
+    path = tuple(task.command.split())
+    command = root
+    for at, name in enumerate(path):
+        commands = getattr(command, "commands", {})
+        if name not in commands or (not at and name in NOT_STEPS):
+            known = [known for known in current_commands(command) if at or known not in NOT_STEPS]
+            problem = f"`{' '.join(path[:at])}` has no command" if at else "unknown command"
+            return (), [(task.line, f"{problem} `{name}`{elsewhere(name) or _near(name, known)}")]
+        command = commands[name]
+    if hasattr(command, "commands"):
+        return (), [(task.line, f"`{task.command}` needs one of: {', '.join(current_commands(command))}")]
+    options = {name: p for p in command.params for name in (*p.opts, *p.secondary_opts) if name.startswith("--")}
+    arguments = argument_keys(command, " ".join(path))
+    mistakes: list[Mistake] = []
+    flags: list[str] = []
+    given: list[str] = []
+    for key, values in task.flags.items():
+        option = f"--{key.lstrip('-').lower().replace('_', '-')}"
+        if key.lower() in arguments or not key:
+            given += [value.text for value in values]
+            mistakes += _words_in_one(values, is_node="nodes" in arguments and "--nodes" not in options)
+        elif option in OF_PLAY:
+            play = suggest.orchestrator("play FILE", option).plain()
+            mistakes.append((values[0].line, f"`{key}` applies to the whole playbook: {play}"))
+        elif option not in options:
+            line = values[0].line if values else task.line
+            known = [name[2:] for name in options if name not in OF_PLAY and is_current(name, options[name])]
+            mistakes.append((line, f"`{task.command}` has no key `{key}`{_near(key, known)}"))
+        else:
+            flags += _option(option, options, values, mistakes)
+    return (*path, *flags, *(["--", *given] if given else [])), mistakes
+
+
+def _words_in_one(values: tuple[Text, ...], *, is_node: bool) -> Iterator[Mistake]:
+    """Find arguments that were written as on a command line."""
+    for value in values:
+        before, flag, after = value.text.partition(" --")
+        if flag:
+            key, _, setting = after.partition("=")
+            yield value.line, f"`{flag[1:]}{after}` must be a key below the command: `{key}: {setting or 'true'}`"
+        if is_node and len(nodes := before.replace(",", " ").split()) > 1:
+            yield value.line, f"`{before}` is a single value: write a list, [{', '.join(nodes)}]"
+
+
+def _option(
+    option: str, options: Mapping[str, Any], values: tuple[Text, ...], mistakes: list[Mistake]
+) -> Iterator[str]:
+    """Yield an option as it would be typed. An alias becomes the current name, from which permissions are derived."""
+    known = options[option]
+    same, opposite = (known.opts, known.secondary_opts) if option in known.opts else (known.secondary_opts, known.opts)
+    current = _long_names(same)[0]
+    if len(values) > 1 and not known.multiple:
+        mistakes.append((values[0].line, f"`{option[2:]}` accepts only one value"))
+        return
+    for value in values:
+        if not known.is_flag:
+            if value.text:
+                yield f"{current}={value.text}"
+            else:
+                mistakes.append((value.line, f"`{option[2:]}` has no value"))
+        elif value.text.lower() in _ON:
+            yield current
+        elif value.text.lower() in _OFF:
+            yield from _long_names(opposite)[:1]
+        else:
+            mistakes.append((value.line, f"`{option[2:]}: {value.text}` must be true or false"))
+
+
+def _long_names(names: Sequence[str]) -> list[str]:
+    return [name for name in names if name.startswith("--")]
+
+
+def is_current(name: str, option: Any) -> bool:
+    """Return whether the help shows an option under this name. Old names still work, but are never suggested."""
+    shown = (*_long_names(option.opts)[:1], *_long_names(option.secondary_opts)[:1])
+    return name in shown and not getattr(option, "hidden", False)
+
+
+def current_commands(group: Any) -> list[str]:
+    """Return the subcommands of a group, without their old names; [] for a command that is not a group."""
+    return list(group.list_commands(None)) if hasattr(group, "commands") else []
+
+
+def argument_keys(command: Any, path: str) -> list[str]:
+    """Return the keys that give a command its arguments.
+
+    If a command gained an argument with the name of one of its options, such as `--node`, the key still means the
+    option. Existing playbooks must keep their meaning.
+    """
+    positional = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
+    keys = dict.fromkeys(name for parameter in positional for name in argument_names(parameter))
+    keys |= dict.fromkeys(_OLD_ARGUMENTS.get(path, ()))
+    options = {name for parameter in command.params for name in parameter.opts}
+    return [key for key in keys if f"--{key}" not in options or (path, key) in _ARGUMENT_WINS]
+
+
+def argument_names(parameter: Any) -> tuple[str, ...]:
+    """Return the names of an argument, such as `node` and `nodes`."""
+    metavar = str(parameter.metavar or parameter.name).strip("[].").lower()
+    return metavar, f"{metavar}s", str(parameter.name)
+
+
+def _near(name: str, known: list[str]) -> str:
+    return near(name, known) or f"; use one of: {names(sorted(known), _MOST_NAMES)}"

@@ -1,0 +1,215 @@
+"""Read a playbook: a list of steps, each a command of this program with its flags as keys.
+
+Values stay text, exactly as written: the flag gives them their type. So `1.30` is a version, `22:00` a time, and
+`no` a country.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+import yaml
+
+from orchestrator.engine.window import parse as parse_window
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.playbooks.elsewhere import elsewhere, foreign_variables
+from orchestrator.yaml_file import Mistake, compose
+
+#: When a step runs: after steps that succeeded, after one that failed, or both.
+WHEN = ("ok", "failed", "always")
+_TOP = ("name", "cluster", "vars", "window", "steps")
+_STEP = ("name", "run", "when")
+_VARIABLE = re.compile(r"\$\{([^}]*)\}")
+#: The names that variables can have.
+NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+
+@dataclass(frozen=True, slots=True)
+class Text:
+    """A value and its line, counted from 0."""
+
+    text: str
+    line: int
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """A step of a playbook."""
+
+    line: int  # its first line, counted from 0
+    name: str  # the step's label; by default its command
+    command: str = ""  # such as `etcd backup`; "" for a `run` step
+    #: Key -> its values; "" has what is given without a key.
+    flags: Mapping[str, tuple[Text, ...]] = field(default_factory=dict)
+    shell: str = ""  # the script of a `run` step
+    when: str = "ok"
+
+
+@dataclass(frozen=True, slots=True)
+class Playbook:
+    """A playbook, with its variables filled in."""
+
+    name: str
+    cluster: str
+    window: str
+    variables: Mapping[str, str]
+    tasks: tuple[Task, ...]
+
+
+def parse(text: str, given: Mapping[str, str]) -> tuple[Playbook, list[Mistake]]:
+    """Read a playbook. Return what could be read, and all mistakes.
+
+    The variables of the command line, in `given`, win over the file's.
+    """
+    root, mistakes = compose(text)
+    reader = _Reader(mistakes)
+    playbook = reader.playbook(root, given) if not (root is None and mistakes) else Playbook("", "", "", {}, ())
+    return playbook, sorted(set(reader.mistakes))
+
+
+class _Reader:
+    """Walks through the nodes and notes mistakes."""
+
+    def __init__(self, mistakes: list[Mistake]) -> None:
+        self.mistakes = mistakes
+        self._variables: dict[str, str] = {}
+
+    def playbook(self, root: yaml.Node | None, given: Mapping[str, str]) -> Playbook:
+        if isinstance(root, yaml.SequenceNode) and _is_ansible(root):
+            self._report(root, "this is an Ansible playbook; here, `steps` lists orchestrator's commands")
+            return Playbook("", "", "", {}, ())
+        keys = self._mapping(root, "a playbook must be a mapping with keys such as `steps:`")
+        self._unknown(keys, _TOP)
+        for name, node in self._mapping(
+            keys.get("vars"), "`vars` must have a line `NAME: VALUE` for each variable"
+        ).items():
+            if not NAME.fullmatch(name):
+                self._report(node, f"`{name}` is not a valid variable name: use letters, digits and _")
+            self._variables[name] = given[name] if name in given else self._text(node)
+            if not self._variables[name]:
+                self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
+                self._variables[name] = f"${{{name}}}"  # the steps that use it are not refused for the same reason
+        for name in given:
+            if name not in self._variables:
+                self.mistakes.append((0, f"the playbook has no variable `{name}`{near(name, self._variables)}"))
+        steps = keys.get("steps")
+        if not isinstance(steps, yaml.SequenceNode) or not steps.value:
+            self._report(steps or root, "`steps` is missing: it must be a list of commands")
+            items = []
+        else:
+            items = steps.value
+        tasks = tuple(task for node in items if (task := self._task(node)))
+        name, cluster, window = (self._text(keys[key]) if key in keys else "" for key in ("name", "cluster", "window"))
+        try:
+            if window:
+                parse_window(window)
+        except BadUsage as err:
+            self._report(keys["window"], str(err))
+        return Playbook(name, cluster, window, self._variables, tasks)
+
+    def _task(self, node: yaml.Node) -> Task | None:
+        if isinstance(node, yaml.ScalarNode):  # `- status`
+            command = " ".join(self._text(node).split())
+            return Task(node.start_mark.line, command, command)
+        keys = self._mapping(node, "a step must be a command, such as `- drain: node-1`")
+        when = self._text(keys["when"]).lower() if "when" in keys else "ok"
+        if when not in WHEN:
+            self._report(keys["when"], f"`when: {when}` must be one of {', '.join(WHEN)}")
+        commands = [name for name in keys if name not in _STEP]
+        name = self._text(keys["name"]) if "name" in keys else ""
+        line = node.start_mark.line
+        if "run" in keys:
+            for extra in commands:
+                self._report(
+                    keys[extra], f"`{extra}` cannot be combined with `run`: a step has one command{elsewhere(extra)}"
+                )
+            shell = str(keys["run"].value) if isinstance(keys["run"], yaml.ScalarNode) else ""
+            if isinstance(keys["run"], yaml.SequenceNode):
+                self._report(keys["run"], "`run` must be a string: write several lines below `run: |`")
+            elif not shell.strip():
+                self._report(keys["run"], "`run` has no command")
+            # Other names in braces belong to the templates of kubectl, docker and the like.
+            for why in foreign_variables(shell, "$NAME", self._variables):
+                self._report(keys["run"], why)
+            return Task(line, name or shell.strip().partition("\n")[0][:60], shell=shell, when=when)
+        if len(commands) > 1 and not keys[commands[0]].value:
+            self._report(keys[commands[1]], f"indent `{commands[1]}`: it belongs below `{commands[0]}`")
+            return None
+        if len(commands) != 1:
+            what = (
+                f"a step must have one command, but this one has {', '.join(commands)}"
+                if commands
+                else "this step has no command"
+            )
+            self._report(node, f"{what}{''.join(map(elsewhere, commands))}")
+            return None
+        command = " ".join(commands[0].split())
+        return Task(line, name or command, command, self._flags(keys[commands[0]]), when=when)
+
+    def _flags(self, node: yaml.Node) -> dict[str, tuple[Text, ...]]:
+        if not isinstance(node, yaml.MappingNode) or _braces(node):
+            values = self._values(node)
+            return {"": values} if any(value.text for value in values) else {}
+        return {str(key.value).strip(): self._values(value) for key, value in node.value}
+
+    def _values(self, node: yaml.Node) -> tuple[Text, ...]:
+        items = node.value if isinstance(node, yaml.SequenceNode) else [node]
+        return tuple(Text(self._text(item), item.start_mark.line) for item in items)
+
+    def _text(self, node: yaml.Node) -> str:
+        """Return a value as written, with its variables filled in."""
+        text = str(node.value) if isinstance(node, yaml.ScalarNode) else _braces(node)
+        if not text and not isinstance(node, yaml.ScalarNode):
+            self._report(node, "expected a single value")
+        if text[:1] == "$" and text[1:] in self._variables:
+            self._report(node, f"`{text}` only works in `run`; here, write `${{{text[1:]}}}`")
+        if foreign := list(foreign_variables(text, "${NAME}")):
+            self.mistakes += [(node.start_mark.line, why) for why in foreign]
+            return "".join(text.split())
+
+        def value(match: re.Match[str]) -> str:
+            name = match[1].strip()
+            if name not in self._variables:
+                self._report(node, f"unknown variable `{name}`{near(name, self._variables)}")
+            return self._variables.get(name, "")
+
+        return _VARIABLE.sub(value, text)
+
+    def _mapping(self, node: yaml.Node | None, form: str) -> dict[str, yaml.Node]:
+        if node is None or (isinstance(node, yaml.ScalarNode) and not node.value):
+            return {}
+        if not isinstance(node, yaml.MappingNode):
+            self._report(node, form)
+            return {}
+        return {str(key.value).strip(): value for key, value in node.value}
+
+    def _unknown(self, keys: Mapping[str, yaml.Node], known: tuple[str, ...]) -> None:
+        for name, node in keys.items():
+            if name not in known:
+                hint = elsewhere(name) or near(name, known) or f": use {', '.join(known)}"
+                self._report(node, f"unknown key `{name}`{hint}")
+
+    def _report(self, node: yaml.Node | None, why: str) -> None:
+        self.mistakes.append((node.start_mark.line if node else 0, why))
+
+
+def _is_ansible(plays: yaml.SequenceNode) -> bool:
+    keys = {str(key.value) for play in plays.value if isinstance(play, yaml.MappingNode) for key, _ in play.value}
+    return bool(keys & {"hosts", "tasks", "import_playbook"})
+
+
+def _braces(node: yaml.Node) -> str:
+    """Return `{{ name }}` without quotes, which YAML parses as two mappings, as a string; "" for anything else."""
+    inner = node.value[0][0] if isinstance(node, yaml.MappingNode) and node.value else None
+    if not isinstance(inner, yaml.MappingNode) or not inner.value:
+        return ""
+    return f"{{{{ {inner.value[0][0].value} }}}}"
+
+
+def near(name: str, known: Iterable[str]) -> str:
+    """Suggest the known name that is most like a misspelled one; "" if none is."""
+    close = difflib.get_close_matches(name.lower(), list(known), n=1)
+    return f": did you mean `{close[0]}`?" if close else ""

@@ -1,0 +1,212 @@
+"""The steps of a playbook: orchestrator's own commands, and shell scripts."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.child_process import SHELL_LINES, ChildProcess, own_command
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine import runs
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import CommandFailed, Interrupted, Paused
+from orchestrator.maintenance.playbooks.held_output import program_output
+from orchestrator.maintenance.reports.saved import save
+from orchestrator.maintenance.undo import would_stay_open
+
+#: Seconds between two checks on a running command.
+_POLL_S = 0.2
+#: The setting `on-end`. Commands that a run starts do not inherit it: it runs once for the whole run.
+ON_END = "ORCHESTRATOR_ON_END"
+
+
+class TaskParams(Params, frozen=True):
+    """A step of a playbook."""
+
+    CONFIRMED = True
+    ON_NODE = False
+
+    name: str  # the step's label
+    when: str  # `ok`, `failed` or `always`
+    variables: dict[str, str]  # those of the playbook, for the environment
+
+
+class CommandParams(TaskParams, frozen=True):
+    """A command of this program, as it would be typed, without the program's name."""
+
+    ACTION = "playbook.command"
+
+    words: tuple[str, ...]
+    connection: tuple[str, ...] = ()  # the flags that lead any command to the same cluster
+    asks: bool = False  # it would ask for confirmation
+    can_be_quiet: bool = False  # it has `--quiet`
+
+    def line(self, *flags: str) -> list[str]:
+        """Return the command line with more flags, which go before the arguments."""
+        at = self.words.index("--") if "--" in self.words else len(self.words)
+        return [*self.words[:at], *self.connection, *flags, *self.words[at:]]
+
+    def unattended(self, *, quiet: bool) -> list[str]:
+        """Return the command line without a question: the playbook was confirmed as a whole."""
+        flags = {"--yes": self.asks, "--quiet": quiet and self.can_be_quiet}
+        return self.line(*(flag for flag, given in flags.items() if given))
+
+
+class ShellParams(TaskParams, frozen=True):
+    """A shell script for this machine."""
+
+    ACTION = "playbook.shell"
+
+    script: str
+
+
+class _Task:
+    """What both kinds of steps have in common: a program that runs on this machine.
+
+    With `quiet`, the program's output is only shown if it fails.
+    """
+
+    def __init__(self, *, quiet: bool = False) -> None:
+        self._quiet = quiet
+        self._finished: set[str] = set()
+
+    def decide(self, facts: Facts, step: Step[TaskParams], previous: Previous) -> Decision:
+        """Done when the program succeeded, or when it is for failures only."""
+        if step.params.when == "failed":
+            return Done("nothing failed")
+        if step.id in self._finished or facts["finished"]:
+            return Done("finished")
+        return Needed(step.params.name)
+
+    def _run_here(self, argv: Sequence[str], step: Step[Any], run: StepContext, what: str) -> None:
+        """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on."""
+        own = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
+        reads_report = isinstance(step.params, ShellParams)
+        env = {**environment(step.params.variables, "ok", run=run.run, reads_report=reads_report), **own}
+        with program_output(quiet=self._quiet) as output:
+            check_exit(_wait(argv, env, run, output), what, run)
+        self._finished.add(step.id)
+
+
+class PlayCommand(_Task):
+    """Run a command of this program. Its own run is resumed if it stopped."""
+
+    params = CommandParams
+
+    def probe(self, reader: ClusterReader, step: Step[CommandParams]) -> Facts:
+        """Read whether the command has a run, and how that ended."""
+        child = run_of(step.params.plan, step.id)
+        return {"finished": bool(child and child.state == "finished"), "open": child.id if child and child.open else ""}
+
+    def apply(self, writer: ClusterWriter, step: Step[CommandParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        words = step.params.unattended(quiet=self._quiet)
+        if facts["open"]:
+            # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
+            cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
+            words = ["resume", facts["open"], *cluster, *(["--quiet"] if self._quiet else [])]
+        self._run_here(own_command(*words), step, run, step.params.name)
+
+
+class RunShell(_Task):
+    """Run a shell script on this machine. After a crash in the middle of it, it runs again."""
+
+    params = ShellParams
+
+    def probe(self, reader: ClusterReader, step: Step[ShellParams]) -> Facts:
+        """Read nothing: only the script knows what it changes."""
+        return {"finished": False}
+
+    def apply(self, writer: ClusterWriter, step: Step[ShellParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        self._run_here([*SHELL_LINES, step.params.script], step, run, step.params.name)
+
+
+class UndoCommandParams(Params, frozen=True):
+    """The step of a playbook whose command is undone."""
+
+    ACTION = "playbook.release"
+    ON_NODE = False
+
+    step: str
+
+
+class UndoCommand:
+    """Undo what the run of a step changed, if that run is unfinished."""
+
+    params = UndoCommandParams
+
+    def probe(self, reader: ClusterReader, step: Step[UndoCommandParams]) -> Facts:
+        child = run_of(step.params.plan, step.params.step)
+        if child is None or not child.open:
+            return {"open": ""}
+        return {"open": child.id, "stays": would_stay_open(child.id)}
+
+    def decide(self, facts: Facts, step: Step[UndoCommandParams], previous: Previous) -> Decision:
+        """Done when no run is open."""
+        if facts.get("stays"):
+            resume = suggest.orchestrator("resume", step.params.of_run)
+            abandon = suggest.orchestrator("undo", facts["open"], "--abandon")
+            return Blocked(
+                f"the changes of run {facts['open']} cannot be reverted; nothing was undone",
+                f"to continue: {resume}\nto give up, run `{abandon}`, then undo the playbook again",
+            )
+        return Needed(f"undo {facts['open']}") if facts["open"] else Done("no command was running")
+
+    def apply(self, writer: ClusterWriter, step: Step[UndoCommandParams], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        argv = own_command("undo", facts["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
+        code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
+        check_exit(code, f"undoing {facts['open']}", run)
+
+
+def run_of(plan: str, step: str) -> runs.RunSummary | None:
+    """Return the newest run of a command that is this step of a playbook."""
+    return next((run for run in runs.listing() if run.step == f"{plan} {step}"), None)
+
+
+def environment(
+    variables: Mapping[str, str], outcome: str, *, run: str, error: str = "", reads_report: bool = True
+) -> dict[str, str]:
+    """Return the environment of a program that a run starts here, or of the `on-end` hook.
+
+    `outcome` is the run's result so far. With `reads_report`, the report is also written.
+    """
+    result = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
+    return {**os.environ, **variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", ON_END: ""}
+
+
+def check_exit(code: int, what: str, run: StepContext) -> None:
+    """Raise the error that corresponds to a program's exit code."""
+    if code == Paused.exit_code:
+        raise Paused(f"{what} paused", remedy="resume the playbook when you are ready")
+    if run.stopping() and code:
+        raise Interrupted(f"{what} was stopped", remedy="resume the playbook when you are ready")
+    if code:
+        raise CommandFailed(
+            f"{what} exited with code {code}; see its output above",
+            remedy="fix the cause, then resume the playbook",
+        )
+
+
+def _wait(argv: Sequence[str], env: Mapping[str, str], run: StepContext, output: Mapping[str, Any]) -> int:
+    program: ChildProcess[Any]
+    passed_on = False
+    with ChildProcess(argv, env=env, **output) as program:
+        try:
+            while True:
+                try:
+                    return program.wait(_POLL_S)
+                except subprocess.TimeoutExpired:
+                    run.guard()
+                    if run.terminated() and not passed_on:
+                        program.stop()
+                        passed_on = True
+        except BaseException:
+            program.stop()
+            raise

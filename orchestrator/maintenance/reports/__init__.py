@@ -1,0 +1,1 @@
+"""Record what a run did, and format its report."""

@@ -1,0 +1,95 @@
+"""A report as JUnit XML, which CI systems show as tests: a test case for each step.
+
+Source: junit-10.xsd of the xUnit plugin of Jenkins.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from xml.etree import ElementTree as ET
+
+from orchestrator.maintenance.reports import words
+from orchestrator.maintenance.reports.schema import RunDetails, RunStep
+
+#: State of a step that was not carried out -> why.
+_LEFT_OUT = {
+    "skipped": "nothing to do",
+    "pending": "not started",
+    "running": "still running",
+    "stopped": "stopped before it finished",
+}
+
+
+def render(run: RunDetails) -> str:
+    """Return the report as XML. The steps of a playbook's commands follow the steps of the playbook."""
+    cases = list(_cases(run))
+    _number(cases)
+    suite = ET.Element(
+        "testsuite",
+        name=run.title,
+        tests=str(len(cases)),
+        failures=str(sum(case.find("failure") is not None for case in cases)),
+        errors="0",
+        skipped=str(sum(case.find("skipped") is not None for case in cases)),
+        time=f"{run.took_s or 0:.3f}",
+        timestamp=run.started.removesuffix("Z"),
+        hostname=run.machine,
+    )
+    properties = ET.SubElement(suite, "properties")
+    for label, value in words.facts(run):
+        ET.SubElement(properties, "property", name=label, value=run.state if label == "state" else value)
+    suite.extend(cases)
+    if short := "\n".join(_shortages(run)):
+        ET.SubElement(suite, "system-out").text = short
+    ET.indent(suite)
+    return f'<?xml version="1.0" encoding="UTF-8"?>\n{ET.tostring(suite, encoding="unicode")}\n'
+
+
+def _number(cases: list[ET.Element]) -> None:
+    """Number the cases of one class and name. GitLab counts them once: gitlab-org/gitlab#237920."""
+    seen: Counter[tuple[str, str]] = Counter()
+    for case in cases:
+        key = case.get("classname", ""), case.get("name", "")
+        seen[key] += 1
+        if seen[key] > 1:
+            case.set("name", f"{key[1]} ({seen[key]})")
+
+
+def _shortages(run: RunDetails) -> Iterator[str]:
+    """Yield a line for each workload that had too few Ready pods, including in the runs of a playbook's commands."""
+    rows, more = words.shortages(run.availability or ())
+    yield from (f"{kind} {name}: {lowest} for {took}" for lowest, took, kind, name in rows)
+    if more:
+        yield more
+    for below in run.runs:
+        yield from _shortages(below)
+
+
+def _cases(run: RunDetails) -> Iterator[ET.Element]:
+    for node in run.nodes:
+        for step in node.steps:
+            yield _case(run, node.name, step)
+    if run.error and run.state == "failed" and not any(step.error for node in run.nodes for step in node.steps):
+        yield _failed(ET.Element("testcase", classname=run.id, name=run.title, time="0.000"), run.error, "")
+    for below in run.runs:
+        yield from _cases(below)
+
+
+def _case(run: RunDetails, node: str, step: RunStep) -> ET.Element:
+    case = ET.Element("testcase", classname=node, name=words.step_name(step), time=f"{step.took_s or 0:.3f}")
+    if step.state == "failed":
+        output = "\n".join(ran.output for ran in words.failed_commands(run) if ran.host == node)
+        _failed(case, step.error, output)
+    elif step.state in _LEFT_OUT:
+        ET.SubElement(case, "skipped", message=_LEFT_OUT[step.state])
+    if step.waits:
+        ET.SubElement(case, "system-out").text = "\n".join(map(words.wait, step.waits))
+    return case
+
+
+def _failed(case: ET.Element, error: str, output: str) -> ET.Element:
+    """Add a failure to a test case. `output` is that of a failed command."""
+    failure = ET.SubElement(case, "failure", message=error.partition("\n")[0])
+    failure.text = "\n\n".join(text for text in (error, output) if text)
+    return case

@@ -1,0 +1,285 @@
+"""What is known about a run, from its journal, its saved events and the output of its commands.
+
+`load` returns the model that all formats render, and that `-o json` prints as it is.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from orchestrator.engine import event_log, journal, runs
+from orchestrator.engine.host import format_command
+from orchestrator.engine.journal import Contents, Record
+from orchestrator.engine.plan import Step
+from orchestrator.maintenance.reports.availability import availability, unwatched_s
+from orchestrator.maintenance.reports.schema import (
+    RunCommand,
+    RunDetails,
+    RunInterruption,
+    RunNode,
+    RunStep,
+    RunVersion,
+    RunWait,
+)
+from orchestrator.output.bodies import utc
+from orchestrator.text import without_passwords
+
+#: How much of a command's output a report keeps, from the end.
+OUTPUT_CHARACTERS = 4000
+#: Shorter waits are left out.
+WAIT_S = 1.0
+#: Action of an upgrade -> the component that it upgrades.
+COMPONENTS = {
+    "kubeadm.upgrade": "kube-apiserver",
+    "kubelet.upgrade": "kubelet",
+    "packages.downgrade": "kubelet",
+}
+#: Kinds of records that end a run, or a part of it.
+_ENDS = ("ended", "failed", "stopped")
+#: Source: ECMA-48, 5.4, control sequences, such as colours.
+_COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
+#: Source: XML 1.0, 2.2, "Char": these characters are not allowed in a document, even if escaped.
+_CONTROLS = re.compile("[^\t\n\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]|[\x7f-\x9f]")
+
+
+def load(run: str) -> RunDetails:
+    """Return what is known about a run. For a playbook, that includes the runs of its commands."""
+    directory = runs.directory(run)
+    events = event_log.read(directory)
+    running = bool(journal.locked(directory))
+    contents = journal.read(directory)
+    found = build(contents, journal.records(directory), events, running=running)
+    found.commands = [_with_output(command, directory) for command in found.commands]
+    playbook, _ = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    if not playbook:  # a playbook's command has no runs below it, and the list reads every journal
+        found.runs = [load(each.id) for each in reversed(runs.listing()) if each.playbook == run]
+    causes = [f"{each.title}: {each.error}" for each in found.runs if each.state == "failed"]
+    if found.error:  # a playbook's error only names the command that failed
+        found.error = "\n".join([*causes, found.error])
+    return msgspec.convert(printable(msgspec.to_builtins(found)), RunDetails)
+
+
+def build(
+    contents: Contents, records: Sequence[Record], events: Sequence[Mapping[str, Any]], *, running: bool
+) -> RunDetails:
+    """Return what the records and events say about a run. Pure.
+
+    The output of a command is the name of its file, in the run's directory.
+    """
+    last = next((record for record in reversed(records) if record["kind"] in (*_ENDS, "resumed", "plan")), {})
+    end = last if last["kind"] in _ENDS and not running else {}
+    ended = None if running else next(r["at"] for r in reversed(records) if r["kind"] != "released")
+    meta = contents.meta
+    steps = _Steps(contents, records, events, running=running)
+    unwatched = unwatched_s(events)
+    commands = [
+        RunCommand(
+            host=record["host"],
+            words=record["argv"],
+            start_s=round(max(0.0, record["at"] - record["took_s"] - contents.started), 3),
+            took_s=record["took_s"],
+            exit_code=record["rc"],
+            output=record["output"],
+        )
+        for record in records
+        if "argv" in record
+    ]
+    return RunDetails(
+        id=contents.run,
+        title=contents.plan.title,
+        state="running" if running else contents.state,
+        exit_code=0 if end.get("kind") == "ended" else end.get("exit_code"),
+        error=end.get("message", ""),
+        remedy=end.get("remedy", ""),
+        owner=meta.get("owner") or "",
+        machine=meta.get(runs.MACHINE) or "",
+        server=meta.get("server") or "",
+        context=meta.get("context") or "",
+        started=utc(contents.started),
+        ended=None if ended is None else utc(ended),
+        took_s=None if ended is None else round(ended - contents.started, 3),
+        interruptions=list(_interruptions(records)),
+        nodes=[steps.of_node(node) for node in contents.plan.nodes()],
+        availability=None if unwatched is None else list(availability(events)),
+        unwatched_s=unwatched,
+        commands=commands,
+        runs=[],
+    )
+
+
+def _interruptions(records: Sequence[Record]) -> Iterator[RunInterruption]:
+    """Yield when the run stopped, why, and when it was resumed."""
+    for before, record in pairwise(records):
+        if record["kind"] == "resumed":
+            why = before["message"].partition("\n")[0] if before["kind"] in _ENDS else "its process was killed"
+            yield RunInterruption(at=utc(before["at"]), why=why, resumed=utc(record["at"]))
+
+
+class _Steps:
+    """The steps of a run, according to its records and events."""
+
+    def __init__(
+        self, contents: Contents, records: Sequence[Record], events: Iterable[Mapping[str, Any]], *, running: bool
+    ) -> None:
+        self._contents = contents
+        self._running = running
+        self._events = [event for event in events if "step" in event]
+        self._started: dict[str, float] = {}
+        self._finished: dict[str, Record] = {}
+        self._errors: dict[str, tuple[float, str]] = {}
+        resumed = 0.0
+        for record in records:
+            if record["kind"] == "started":
+                self._started.setdefault(record["step"], record["at"])
+            elif record["kind"] == "finished":
+                self._finished[record["step"]] = record
+            elif record["kind"] == "failed" and record["step"]:
+                self._errors[record["step"]] = (record["at"], record["message"])
+            elif record["kind"] == "resumed":
+                resumed = record["at"]
+        for event in self._events:
+            if event["event"] == "step.failed":
+                self._errors.setdefault(event["step"], (_seconds(event["at"]), event["why"]))
+        # Only for steps that decide about later ones: see `only_if`. The others just say that they are done.
+        self._results = {
+            event["step"]: event["why"]
+            for event in self._events
+            if event["event"] == "step.finished" and "needed" in contents.previous.get(event["step"], {})
+        }
+        self._errors = {step: (at, error) for step, (at, error) in self._errors.items() if at >= resumed}
+
+    def of_node(self, node: str) -> RunNode:
+        """Return a node with its steps, in the order of the plan."""
+        steps = [step for step in self._contents.plan.steps() if step.node == node]
+        return RunNode(
+            name=node,
+            versions=self._versions(steps),
+            packages=self._packages(steps),
+            steps=[self._step(step) for step in steps],
+        )
+
+    def _step(self, step: Step[Any]) -> RunStep:
+        start, finished = self._started.get(step.id), self._finished.get(step.id)
+        ended, error = self._errors.get(step.id, (None, ""))
+        if finished:
+            state, ended, error = ("skipped" if finished["outcome"] == "skipped" else "finished"), finished["at"], ""
+        elif error:
+            state = "failed"
+        elif start is None:
+            state = "pending"
+        else:
+            state = "running" if self._running else "stopped"
+        # Shell scripts are left out: they can contain secrets, for example in URLs.
+        words = ["orchestrator", *step.params["words"]] if "words" in step.params else step.params.get("argv", ())
+        return RunStep(
+            id=step.id,
+            action=step.action,
+            state=state,
+            what=format_command([word for word in words if word != "--"], OUTPUT_CHARACTERS) if words else "",
+            result=self._results.get(step.id, "") if finished else "",
+            start_s=None if start is None else round(start - self._contents.started, 3),
+            took_s=None if start is None or ended is None else round(ended - start, 3),
+            error=error,
+            waits=waits([event for event in self._events if event["step"] == step.id], self._contents.started),
+        )
+
+    def _versions(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
+        """Return the versions before the first upgrade of each component, and after the last that is finished."""
+        found: dict[str, RunVersion] = {}
+        for step in steps:
+            component, facts = COMPONENTS.get(step.action, ""), self._contents.previous.get(step.id, {})
+            component = step.params["component"] if step.action == "service.switch" else component
+            before = facts.get("running") or facts.get("components", {}).get(component)
+            if component and before:
+                known = found.setdefault(
+                    component, RunVersion(component=component, before=_version(before), after=None)
+                )
+                known.after = _version(step.params["version"]) if step.id in self._finished else known.after
+        return list(found.values())
+
+    def _packages(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
+        """Return the packages that the run was to install, with the versions before."""
+        found = {}
+        for step in steps:
+            if step.action == "system.install" and step.id in self._started:
+                before = dict(
+                    text.split("=", 1) for text in self._contents.previous.get(step.id, {}).get("versions", ())
+                )
+                for name, version in (update.split("=", 1) for update in step.params["updates"]):
+                    after = version if step.id in self._finished else None
+                    found[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
+        return list(found.values())
+
+
+def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
+    """Return what a step waited for, from its events. A wait ends when the step no longer reports it.
+
+    If the process died during a wait, the wait ends when it was last reported.
+    """
+    found: list[RunWait] = []
+    now: dict[str, RunWait] = {}
+    for event in events:
+        at = _seconds(event["at"]) - started
+        reported = event_log.waits(event["event"], event) if event_log.is_wait(event["event"]) else []
+        if event["event"] == "step.started":  # again, after a stop
+            now = {}
+        elif reported or event["event"] in ("drain.progress", "step.finished", "step.failed"):
+            subjects = {each["subject"] for each in reported}
+            for subject in [subject for subject in now if subject not in subjects]:
+                ended = now.pop(subject)
+                ended.took_s = round(at - ended.start_s, 3)
+        for each in reported:
+            if each["subject"] not in now:
+                start_s = round(max(0.0, at - each["for_s"]), 3)
+                now[each["subject"]] = RunWait(
+                    why="", budget=each["budget"], pods=[], count=0, start_s=start_s, took_s=0.0
+                )
+                found.append(now[each["subject"]])
+            wait = now[each["subject"]]
+            wait.why, wait.took_s = each["why"], round(at - wait.start_s, 3)
+            if each["count"] >= wait.count:
+                wait.pods, wait.count = list(each["pods"]), each["count"]
+    return [wait for wait in found if wait.took_s >= WAIT_S]
+
+
+def printable(value: Any) -> Any:
+    """Return a JSON value whose strings have no colors, no control characters and no passwords in URLs.
+
+    Reports are sent to others, and neither terminals nor XML accept control characters.
+    """
+    if isinstance(value, str):
+        text = without_passwords(_COLOURS.sub("", value)).replace("\r\n", "\n").replace("\r", "\n")
+        return _CONTROLS.sub("\ufffd", text)
+    if isinstance(value, list):
+        return [printable(item) for item in value]
+    return {key: printable(item) for key, item in value.items()} if isinstance(value, dict) else value
+
+
+def _with_output(command: RunCommand, directory: Path) -> RunCommand:
+    """Return a command with the end of its output instead of the file's name; "" if the file is gone.
+
+    The first line of the file is the command, and the last one its exit code: see `hosts.recorded`.
+    """
+    try:
+        text = (directory / command.output).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        text = ""
+    output = "\n".join(text.split("\n")[1:-2])
+    left_out = len(output) - OUTPUT_CHARACTERS
+    shown = f"… {left_out} characters …\n{output[left_out:]}" if left_out > 0 else output
+    return msgspec.structs.replace(command, output=shown)
+
+
+def _version(text: str) -> str:
+    return f"v{text.removeprefix('v')}"
+
+
+def _seconds(time: str) -> float:
+    return datetime.fromisoformat(time).timestamp()

@@ -1,0 +1,172 @@
+"""Text that the report formats share. Times are in UTC, because reports get sent to other time zones."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+from orchestrator.engine.host import format_command
+from orchestrator.kube.replicas import BUDGET
+from orchestrator.maintenance.reports.schema import RunCommand, RunDetails, RunNode, RunShortage, RunStep, RunWait
+from orchestrator.maintenance.undo import next_commands
+from orchestrator.output.console import verb
+from orchestrator.output.text import count
+from orchestrator.text import elapsed, names
+
+#: How many pods a line lists.
+PODS = 3
+#: How many workloads the text and Markdown reports list.
+SHORTAGES = 20
+#: How many characters of a command a line shows.
+COMMAND = 100
+SHORTAGE_COLUMNS = ("LOWEST", "BELOW FOR", "KIND", "NAME")
+#: States of runs that can be resumed.
+_OPEN = ("stopped", "failed")
+
+
+def span(seconds: float) -> str:
+    """Format a duration, such as `0.2s`, `41s`, `3m12s` or `2h5m`."""
+    return f"{seconds:.1f}s" if seconds < 10 else elapsed(seconds)
+
+
+def state(stored: str) -> str:
+    """Return the state of a run for the screen. Journals and JSON call an undone run `released`."""
+    return "undone" if stored == "released" else stored
+
+
+def moment(run: RunDetails, after_s: float) -> str:
+    """Return the time of day `after_s` seconds after the start of the run."""
+    return (datetime.fromisoformat(run.started) + timedelta(seconds=after_s)).strftime("%H:%M:%S")
+
+
+def facts(run: RunDetails) -> list[tuple[str, str]]:
+    """Return the labels and values at the top of a report. Unknown values are left out."""
+    by = " on ".join(part for part in (run.owner, run.machine) if part)
+    started = run.started.replace("T", " ").replace("Z", " UTC")
+    rows = [
+        ("run", run.id),
+        ("state", state(run.state)),
+        ("exit code", "" if run.exit_code is None else str(run.exit_code)),
+        ("started", started),
+        ("took", "" if run.took_s is None else span(run.took_s)),
+        ("interrupted", "; ".join(f"{i.at[11:16]} to {i.resumed[11:16]}, {i.why}" for i in run.interruptions)),
+        ("workloads", available(run)),
+        ("by", by),
+        ("cluster", f"{run.server} (context {run.context})" if run.context else run.server),
+    ]
+    return [(label, value) for label, value in rows if value]
+
+
+def available(run: RunDetails) -> str:
+    """Summarize whether the workloads kept their replicas during the run; "" if they were not watched."""
+    if run.availability is None or run.unwatched_s is None:
+        return ""
+    fell = [row.kind == BUDGET for row in run.availability if not row.before]
+    numbers = ((fell.count(False), "workload"), (fell.count(True), "PDB"))
+    short = " and ".join(count(number, noun) for number, noun in numbers if number)
+    text = f"{short} had too few Ready pods" if short else "no workload dropped below its replica count"
+    return text + (f" (not watched for {span(run.unwatched_s)})" if run.unwatched_s >= 1 else "")
+
+
+def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:
+    """Describe a workload with too few Ready pods: how far, how long, its kind, its name, and notes."""
+    notes = [f"PDB {row.budget}" if row.budget else "", "already low before the run" if row.before else ""]
+    return (
+        f"{row.lowest} of {row.wanted}",
+        span(row.below_s),
+        "PDB" if row.kind == BUDGET else row.kind,
+        row.name,
+        ", ".join(note for note in notes if note),
+    )
+
+
+def shortages(found: Sequence[RunShortage]) -> tuple[list[tuple[str, str, str, str]], str]:
+    """Return the first of `found`, with notes after the names, and a line that counts the rest."""
+    rows = [
+        (lowest, took, kind, f"{name} ({notes})" if notes else name)
+        for lowest, took, kind, name, notes in map(shortage, found[:SHORTAGES])
+    ]
+    left = len(found) - len(rows)
+    return rows, f"… and {left} more (`-o json` lists all)" if left else ""
+
+
+def remedies(run: RunDetails) -> list[tuple[str, str]]:
+    """Return what to do about a run that is not finished, as the labels and texts that its error printed."""
+    said = [("hint", line) for line in run.remedy.splitlines() if line.strip()]
+    ways = next_commands(run.id) if run.id and run.state in _OPEN else []
+    return [*said, *((label, line) for label, line in ways if line not in run.remedy.splitlines())]
+
+
+def step_name(step: RunStep) -> str:
+    """Return the name of a step, such as `drain`, or `run: orchestrator drain node-1`."""
+    what = step.what.partition("\n")[0]
+    if len(what) > COMMAND:
+        what = what[: COMMAND - 1] + "…"
+    name = verb(step.action, step.id)
+    return f"{name}: {what}" if what else name
+
+
+def packages(node: RunNode) -> list[str]:
+    """Describe the packages that a node got, such as `curl 7.88.1 → 7.88.2`."""
+    return [f"{p.component} {p.before or 'new'} → {p.after or 'not installed'}" for p in node.packages]
+
+
+def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
+    """Return when a step started and how long it took; "" for what is not known."""
+    return (
+        "" if step.start_s is None else moment(run, step.start_s),
+        "" if step.took_s is None else span(step.took_s),
+    )
+
+
+def wait(waited: RunWait) -> str:
+    """Describe what a step waited for: `waited 2m3s for PDB shop/web to allow an eviction (shop/web-1)`."""
+    pods = names(waited.pods, PODS, waited.count)
+    return f"waited {span(waited.took_s)}{_reason(waited.why)}{f' ({pods})' if pods else ''}"
+
+
+def _reason(why: str) -> str:
+    return why.removeprefix("waiting") if why.startswith("waiting for ") else f": {why}"
+
+
+def wait_summary(waits: Sequence[RunWait]) -> list[str]:
+    """Sum up the waits of a step in at most two lines: the total, and the longest wait without its details."""
+    if not waits:
+        return []
+    longest = max(waits, key=lambda each: each.took_s)
+    line = f"{span(longest.took_s)}{_reason(longest.why.partition(';')[0])}"
+    if len(waits) == 1:
+        return [f"waited {line}"]
+    return [f"waited {span(_waited_s(waits))} in total ({len(waits)} waits; -v lists them)", f"longest: {line}"]
+
+
+def _waited_s(waits: Sequence[RunWait]) -> float:
+    """Return for how long a step waited for anything. The waits of a drain overlap."""
+    total_s = end_s = 0.0
+    for each in sorted(waits, key=lambda each: each.start_s):
+        total_s += max(0.0, each.start_s + each.took_s - max(each.start_s, end_s))
+        end_s = max(end_s, each.start_s + each.took_s)
+    return total_s
+
+
+def versions(node: RunNode) -> str:
+    """Describe the versions of a node: `kubelet v1.36.3 → v1.37.2`."""
+    return ", ".join(f"{v.component} {v.before} → {v.after or 'not upgraded'}" for v in node.versions)
+
+
+def command(ran: RunCommand) -> str:
+    """Return a command as one line."""
+    return format_command(ran.words, COMMAND)
+
+
+def command_outcome(ran: RunCommand) -> str:
+    """Describe how a command exited."""
+    end = "did not exit" if ran.exit_code is None else f"exit code {ran.exit_code}"
+    return f"{end}, {span(ran.took_s)}"
+
+
+def failed_commands(run: RunDetails) -> list[RunCommand]:
+    """Return the last command that failed on each host where a step failed."""
+    hosts = {node.name for node in run.nodes if any(step.state == "failed" for step in node.steps)}
+    last = {ran.host: ran for ran in run.commands if ran.host in hosts and ran.exit_code != 0}
+    return list(last.values())

@@ -1,0 +1,1 @@
+"""Take nodes out of service one after another, and bring them back."""

@@ -1,0 +1,78 @@
+"""How long steps took in earlier runs, and how long a plan will take. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from orchestrator.engine.plan import Plan, Step
+from orchestrator.text import elapsed
+
+#: (step, node) -> seconds; and (step, node role) -> seconds, as a fallback for nodes that have not run the step.
+Durations = dict[tuple[str, str], float]
+#: Rough durations of the slow steps, for a cluster that has not been upgraded from this machine before. Those of
+#: kubeadm and the kubelet are rounded up from docs/reference/measurements.md. The others are guesses.
+_TYPICAL_S = {
+    "packages.prefetch": 30.0,
+    "files.stage": 30.0,
+    "node.drain": 30.0,
+    "kubelet.upgrade": 15.0,
+    "service.switch": 20.0,
+    "system.install": 60.0,
+    "system.update": 60.0,
+    "system.reboot": 90.0,
+    "replace.create": 60.0,
+    "machine.join": 60.0,
+    "kubeadm.rollback": 60.0,
+    "packages.downgrade": 15.0,
+}
+_CONTROL_PLANE_S = 135.0
+
+
+def step_name(step: Step[Any]) -> str:
+    """Return a step's name within its lane, such as `cluster.gate:before`."""
+    return step.id.split("/", 2)[2]
+
+
+def node_kind(step: Step[Any], plan: Plan) -> str:
+    """Return `control-plane` or `worker`."""
+    return "control-plane" if step.node in plan.control_planes else "worker"
+
+
+def durations(runs: Iterable[tuple[Plan, Mapping[str, float]]]) -> Durations:
+    """Return how long each step took the last time that it changed something. `runs` is ordered oldest first."""
+    seconds: Durations = {}
+    for plan, took in runs:
+        for step in plan.steps():
+            if step.id in took:
+                name = step_name(step)
+                seconds[name, step.node] = seconds[name, node_kind(step, plan)] = took[step.id]
+    return seconds
+
+
+def last_duration(step: Step[Any], plan: Plan, took: Durations) -> float | None:
+    """Return how long the step last took on this node, or else on another node with the same role."""
+    name = step_name(step)
+    seconds = took.get((name, step.node), took.get((name, node_kind(step, plan))))
+    return None if seconds is None else round(seconds, 1)
+
+
+def restarts_api(step: Step[Any]) -> bool:
+    if step.action == "service.switch":
+        return step.id.endswith((":etcd", ":kube-apiserver"))
+    return step.action in ("kubeadm.upgrade", "kubeadm.rollback") and step.node in step.params.control_planes
+
+
+def estimated_duration(plan: Plan, took: Durations) -> str:
+    """Estimate the duration from earlier runs, or else from typical times."""
+
+    def step_s(step: Step[Any]) -> float:
+        if (last_s := last_duration(step, plan, took)) is not None:
+            return last_s
+        if step.action == "kubeadm.upgrade" and restarts_api(step):
+            return _CONTROL_PLANE_S
+        return _TYPICAL_S.get(step.action, 0.0)
+
+    # The lanes of a wave run in parallel.
+    total_s = sum(max((sum(map(step_s, lane.steps)) for lane in wave.lanes), default=0.0) for wave in plan.waves)
+    return f"about {elapsed(60 * max(1, round(total_s / 60)))}"

@@ -1,0 +1,110 @@
+"""The steps around the work on a node: take it out of service, check the cluster, and bring the node back. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from orchestrator.engine.plan import PlanBuilder, Step
+from orchestrator.maintenance.drain.plan import wait_for_jobs
+from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.health.baseline import BaselineParams
+from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from orchestrator.maintenance.eviction.params import DrainParams
+
+#: Timeouts in seconds.
+REBOOT_S = 1200.0
+GATE_S = 600.0
+PATCH_S = 60.0
+#: How long every API server must respond without interruption after a minor upgrade of the kubelet. The new kubelet
+#: restarts static pods 2 to 5 s after its first start: this time has to be well above that.
+LASTS_S = 15.0
+
+
+@dataclass(frozen=True, slots=True)
+class MaintenanceOptions:
+    """The options that upgrades of Kubernetes, updates and reboots share."""
+
+    name: str  # the name of the plan, also in files on hosts
+    owner: str  # the owner of the cordons
+    flags: DrainParams  # the parameters of drains
+    drain_timeout_s: float | None
+    max_unavailable: int = 1  # workers out of service at once
+    nodes: tuple[str, ...] = ()  # the selected nodes; for upgrades, () means all
+    strategy: str = "rolling"  # for workers; one of `STRATEGIES`
+    machines: Machines = NO_MACHINES  # for the strategy `replace`
+    accept: tuple[str, ...] = ()  # names of checks that may fail, including kubeadm's
+    reboot_timeout_s: float = REBOOT_S
+    gate_s: float = GATE_S
+    lasts_s: float = LASTS_S  # how long API servers must respond before the next node is touched
+
+
+@dataclass(frozen=True, slots=True)
+class MaintenanceSteps:
+    """The steps that upgrades, updates, reboots and replacements of nodes share."""
+
+    build: PlanBuilder
+    control_planes: tuple[str, ...]  # all control plane nodes of the cluster
+    options: MaintenanceOptions
+    reason: str  # for the cordons
+
+    def baseline(self, node: str) -> Step[BaselineParams]:
+        """Record how healthy the cluster is: this node's later health checks do not require more."""
+        return self.build.step(node, BaselineParams(control_planes=self.control_planes), PATCH_S)
+
+    def cordon(self, node: str) -> Step[CordonParams]:
+        """Mark the node unschedulable."""
+        params = CordonParams(owner=self.options.owner, reason=self.reason, takes_out=True)
+        return self.build.step(node, params, PATCH_S)
+
+    def wait_for_jobs(self, node: str) -> Iterator[Step[Any]]:
+        """Let the Jobs on the cordoned node finish, if the options ask for that."""
+        return wait_for_jobs(self.build, node, self.options.flags)
+
+    def drain(self, node: str) -> Step[DrainParams]:
+        """Move the pods of the cordoned node to others."""
+        params = msgspec.structs.replace(self.options.flags, cordon=self.build.latest(node, CordonParams))
+        return self.build.step(node, params, self.options.drain_timeout_s)
+
+    def uncordon(self, node: str) -> Step[RestoreCordonStateParams]:
+        """Put the node back into service, if this run took it out."""
+        params = RestoreCordonStateParams(cordon=self.build.latest(node, CordonParams), owner=self.options.owner)
+        return self.build.step(node, params, PATCH_S)
+
+    def gate(
+        self, node: str, name: str, *checks: str, version: str = "", lasting: bool = False, **more: Any
+    ) -> Step[GateParams]:
+        """Wait until the cluster is healthy. Without a `version`, components may have any.
+
+        With `lasting`, every API server must respond for some time without interruption. A Ready node may still be
+        unreachable, so the health checks of nodes and workloads also test connections.
+        """
+        checks += ("kubelet",) if "node" in checks else ()
+        checks += ("pods",) if {"node", "owners"} & {*checks} else ()
+        params = GateParams(
+            checks=checks,
+            version=version,
+            control_planes=self.control_planes,
+            lasts_s=self.options.lasts_s if lasting else 0.0,
+            noted=self.build.latest(node, BaselineParams),
+            **more,
+        )
+        return self.build.step(node, params, self.options.gate_s, f":{name}")
+
+    def node_checks(self, node: str) -> tuple[str, ...]:
+        """Return the health checks that follow the work on a node."""
+        return ("node", "components", "daemons", "api", "etcd") if node in self.control_planes else ("node", "daemons")
+
+    def pod_checks(self, node: str, *, last: bool = False) -> tuple[str, ...]:
+        """Return the health checks for a node that is back in service. `last`: no other node is drained after it."""
+        if node not in self.control_planes:
+            return ("owners", "budgets")
+        # The next drain needs kubelets that watch their pods.
+        return ("leaders", "owners", "budgets", *(() if last else ("watches",)))

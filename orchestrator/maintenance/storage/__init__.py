@@ -1,0 +1,1 @@
+"""Where backups are stored: destinations, records, encryption and retention."""

@@ -1,0 +1,46 @@
+"""The options of operating system updates and reboots."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.maintenance.system.facts import UpdateSelection
+from orchestrator.transport.local import shares_kernel
+
+#: How long every API server must respond without interruption before the next node is touched.
+LASTS_S = 5.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostOptions:
+    """Which updates to install, and when to reboot."""
+
+    selection: UpdateSelection | None = None  # None for a reboot without updates
+    policy: RebootPolicy = RebootPolicy.NEVER
+    #: Whether a node runs on this machine.
+    here: Callable[[Node], bool] = shares_kernel
+
+
+@dataclass(frozen=True, slots=True)
+class SystemOptions(MaintenanceOptions):
+    """The options of `os-upgrade` and `reboot`."""
+
+    lasts_s: float = LASTS_S
+    kind: str = "os-upgrade"  # or `reboot`
+    reason: str = "operating system updates"  # recorded on the cordons
+    hosts: HostOptions = HostOptions()
+    canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`
+    soak_s: float = 0.0
+    files: tuple[str, ...] = ()  # where to find the binaries for new workers
+
+
+class RebootPolicy(StrEnum):
+    """The values of `--reboot`."""
+
+    IF_REQUIRED = "if-required"
+    ALWAYS = "always"
+    NEVER = "never"

@@ -1,0 +1,197 @@
+"""The screens and the JSON output of `os-upgrade` and `reboot`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import TYPE_CHECKING
+
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.system.plan import in_order
+from orchestrator.output.bodies import build
+from orchestrator.output.run_result import HostUpdatesShape, UpdateShape
+from orchestrator.output.text import columns, count
+from orchestrator.text import elapsed, names, size
+
+if TYPE_CHECKING:
+    from orchestrator.maintenance.system.command import HostWork, PreparedMaintenance
+    from orchestrator.maintenance.system.facts import HostUpdates
+    from orchestrator.maintenance.system.options import SystemOptions
+    from orchestrator.maintenance.system.plan import HostTask
+
+#: How long the API is usually down while a host that it depends on reboots.
+USUAL_DOWNTIME = "1-3 minutes"
+#: Limits that keep the confirmation on one screen: groups of nodes, and names in a list.
+_MOST_GROUPS, _MOST_NAMES = 6, 3
+
+
+def document(work: HostWork) -> list[HostUpdatesShape]:
+    """Return the hosts for the JSON document."""
+    return [
+        build(
+            HostUpdatesShape,
+            host,
+            node=target.name,
+            updates=[build(UpdateShape, u, old=u.old or None, size_bytes=u.size) for u in host.updates],
+            download_bytes=sum(update.size for update in host.updates),
+            drain=target.disturbed or target.name in work.replaced,
+            reboot=False if target.name in work.replaced else target.reboot,
+            replaced_by=work.replaced.get(target.name),
+        )
+        for target in work.targets
+        for host in [work.hosts[target.name]]
+    ]
+
+
+def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> str:
+    """Return the details: each host's packages, and the API downtime. Hosts with the same work share a table.
+
+    `last_durations_s` has the last duration of each step, by step and node.
+    """
+    groups: dict[tuple[object, ...], list[HostTask]] = {}
+    for target in work.targets:
+        if target.name in work.replaced:
+            continue
+        key = (replace(work.hosts[target.name], system=""), target.disturbed, target.reboot)
+        groups.setdefault(key, []).append(target)
+    lines = [line for targets in groups.values() for line in _host(work.hosts[targets[0].name], targets)]
+    lines += [f"{old}: replace with {new}" for old, new in work.replaced.items()]
+    return "\n".join([*lines, *_downtime(work, last_durations_s)])
+
+
+def release_warnings(work: HostWork) -> list[str]:
+    """Warn about hosts that miss updates because they are locked to an older OS release."""
+    locked: dict[str, list[str]] = {}
+    for name, host in work.hosts.items():
+        if host.release:
+            locked.setdefault(host.release, []).append(name)
+    return [f"{names(nodes)}: {_newer_release(release)}" for release, nodes in locked.items()]
+
+
+def confirmation(
+    prepared: PreparedMaintenance,
+    options: SystemOptions,
+    cluster: str,
+    last_durations_s: Mapping[tuple[str, str], float],
+    estimate: str,
+) -> str:
+    """Return the screen before the question: which nodes, in which order, the downtime, and what was accepted."""
+    work = prepared.work
+    todo = in_order(target for target in work.targets if not target.idle)
+    verb = "Reboot" if options.kind == "reboot" else "Update the OS on"
+    lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
+    alike = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
+    groups = [(what, [target.name for target in same]) for (_, what), same in alike]
+    for number, (what, nodes) in enumerate(groups[:_MOST_GROUPS], start=1):
+        lines.append(f"  {number}. {names(nodes, _MOST_NAMES)}: {what}")
+    if more := sum(len(nodes) for _, nodes in groups[_MOST_GROUPS:]):
+        lines.append(f"  ... and {count(more, 'more node')} (-v shows them)")
+    if idle := [target.name for target in work.targets if target.idle]:
+        lines.append(f"Nothing to do on {names(idle, _MOST_NAMES)}.")
+    lines += _pace(todo, options, prepared.strategy)
+    lines += _downtime(work, last_durations_s) or ["No API downtime is expected."]
+    if any(target.updates for target in todo):
+        lines.append("Package updates cannot be undone. To list them, add -v.")
+    accepted = _checks(prepared, Severity.ERROR)
+    if options.flags.despite:
+        accepted.append(AT_RISK)
+    if accepted:
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    if warnings := _checks(prepared, Severity.WARNING):
+        lines.append(f"Warnings: {names(warnings)} (see above)")
+    return "\n".join(lines)
+
+
+def result(work: HostWork, rebooted: Collection[str], took_s: float) -> str:
+    """Return the last lines of a finished run: a line for each node, then the total."""
+    todo = in_order(target for target in work.targets if not target.idle)
+    lines = []
+    for target in todo:
+        done = []
+        if target.name in work.replaced:
+            done.append(f"replaced by {work.replaced[target.name]}")
+        elif target.updates:
+            done.append(f"updated ({count(len(target.updates), 'package')})")
+        if target.name in rebooted:
+            done.append("rebooted")
+        lines.append(f"node/{target.name} {', '.join(done) or 'unchanged'}")
+    verb = "Updated" if work.replaced or any(target.updates for target in todo) else "Rebooted"
+    lines.append(f"{verb} {count(len(todo), 'node')} in {elapsed(took_s)}. The health checks passed.")
+    return "\n".join(lines)
+
+
+def _checks(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
+    return list(dict.fromkeys(finding.check for finding in prepared.findings if finding.severity is severity))
+
+
+def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> list[str]:
+    """Say how many nodes are out of service at once."""
+    workers = sum(not target.control_plane for target in todo)
+    lines = []
+    if workers and strategy == "all-at-once":
+        lines.append("All workers are drained at once, ignoring PDBs: their workloads will be down.")
+    elif workers > 1 and options.max_unavailable > 1:
+        lines.append(f"Up to {options.max_unavailable} workers at a time, control plane nodes one at a time.")
+    elif len(todo) > 1:
+        lines.append("One node at a time.")
+    if options.soak_s and options.canary < len(todo):
+        first = count(options.canary, "canary node")
+        lines.append(f"After {first}, the cluster must stay healthy for {elapsed(options.soak_s)}.")
+    return lines
+
+
+def _downtime(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> list[str]:
+    lines = []
+    for name in work.outages:
+        last_s = last_durations_s.get(("system.reboot", name))
+        duration = f"about {elapsed(last_s)}" if last_s else USUAL_DOWNTIME
+        is_certain = any(target.name == name and target.reboot for target in work.targets)
+        when = "while" if is_certain else "if"
+        lines.append(f"API downtime: {duration} {when} {name} reboots ({work.outage_reason}).")
+    return lines
+
+
+def _host(host: HostUpdates, targets: list[HostTask]) -> list[str]:
+    what = _effect(host, targets[0])
+    if host.updates:
+        download = size(sum(update.size for update in host.updates))
+        what = f"{count(len(host.updates), 'package')}, {download} to download; {what}"
+    lines = [f"{names([t.name for t in targets])}: {what}"]
+    rows = [(u.name, u.old or "none", u.new, "security" if u.security else "") for u in host.updates]
+    if rows:
+        lines += [f"  {line}" for line in columns(("PACKAGE", "INSTALLED", "NEW", ""), rows, optional=("INSTALLED",))]
+    if host.kept:
+        lines.append(f"  kept back: {names(host.kept)}")
+    if host.release:
+        lines.append(f"  {_newer_release(host.release)}")
+    return lines
+
+
+def _newer_release(release: str) -> str:
+    return (
+        f"locked to an older OS release. To get newer packages, run there: `echo {release} > /etc/dnf/vars/releasever`"
+    )
+
+
+def _summary(work: HostWork, target: HostTask) -> str:
+    """Describe the work on one node in a few words."""
+    if target.name in work.replaced:
+        return "replace with a new machine"
+    effect = _effect(work.hosts[target.name], target, causes=1)
+    return f"{count(len(target.updates), 'package')}; {effect}" if target.updates else effect
+
+
+def _effect(host: HostUpdates, target: HostTask, causes: int = _MOST_NAMES) -> str:
+    """Say whether the node is drained and rebooted, with up to `causes` packages that require it."""
+    if target.idle:
+        return "nothing to do"
+    if target.reboot and host.reboots:
+        return f"drain, reboot (for {names(host.reboots, causes)})"
+    if target.reboot:
+        return "drain, reboot (already pending)" if host.reboot else "drain, reboot"
+    if host.restarts:
+        reboot = "no reboot" if target.reboot is False else "reboot if required"
+        return f"drain (for {names(host.restarts, causes)}), {reboot}"
+    return "no drain, no reboot" if target.reboot is False else "drain and reboot only if required"

@@ -1,0 +1,233 @@
+"""The plans of `os-upgrade` and `reboot`. Pure.
+
+Workers come first, so that a bad update or a node that does not come back never affects the control plane.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from orchestrator.engine.plan import PlanBuilder
+from orchestrator.maintenance.health.baseline import BaselineParams
+from orchestrator.maintenance.health.soak import SoakParams
+from orchestrator.maintenance.machines.add.plan import place_of
+from orchestrator.maintenance.machines.replace.plan import replace_batch
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.plan import GATE_S, PATCH_S, MaintenanceSteps
+from orchestrator.maintenance.system.options import RebootPolicy
+from orchestrator.maintenance.system.package_steps import FetchParams, InstallUpdatesParams, UpdateMachineParams
+from orchestrator.maintenance.system.readiness import TRANSIENT
+from orchestrator.maintenance.system.reboot_steps import CheckRebootParams, RebootParams
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from orchestrator.engine.plan import Plan, Step
+    from orchestrator.maintenance.machines.add.plan import AddRequest, NewMachine
+    from orchestrator.maintenance.machines.replace.plan import Replacement
+    from orchestrator.maintenance.rolling.machines import Machines
+    from orchestrator.maintenance.system.facts import HostUpdates, UpdateSelection
+    from orchestrator.maintenance.system.options import SystemOptions
+
+#: Timeouts in seconds.
+FETCH_S = 1800.0
+INSTALL_S = 3600.0
+
+
+@dataclass(frozen=True, slots=True)
+class HostTask:
+    """What is to be done on the host of a node."""
+
+    name: str
+    reboot: bool | None  # None: the host is asked after the installation
+    updates: tuple[str, ...] = ()  # `NAME=VERSION`
+    restarts: bool = False  # an update restarts the container runtime, the kubelet or the network
+    control_plane: bool = False
+    etcd_leader: bool = False
+
+    @property
+    def idle(self) -> bool:
+        """Whether there is nothing to do."""
+        return not self.updates and self.reboot is False
+
+    @property
+    def disturbed(self) -> bool:
+        """Whether the work would disrupt pods, so that the node must be drained."""
+        return self.restarts or bool(self.reboot)
+
+
+@dataclass(frozen=True, slots=True)
+class NewWorkers:
+    """The machines that replace workers, and their updates."""
+
+    replacements: tuple[Replacement, ...]  # for each worker that has something to do
+    machines: Machines
+    request: AddRequest
+    selection: UpdateSelection  # the updates that a machine gets before it joins
+    reboots: bool  # reboot a machine if its updates require it
+
+
+def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
+    """Return whether a host reboots after its updates; None if that is only known once they are installed."""
+    if policy is not RebootPolicy.IF_REQUIRED:
+        return policy is RebootPolicy.ALWAYS
+    if host.reboot or host.reboots:
+        return True
+    return None if host.updates else False
+
+
+def system(
+    hosts: Sequence[HostTask],
+    control_planes: Sequence[str],
+    options: SystemOptions,
+    new: NewWorkers | None = None,
+) -> Plan:
+    """Plan the maintenance of `hosts`; `control_planes` has all of the cluster's. `new` replaces workers."""
+    steps = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
+    todo = [host for host in hosts if not host.idle]
+    order = in_order(todo)
+    first, others = order[: options.canary], order[options.canary :]
+    last = order[-1].name if order else ""
+    download(steps, [host for host in todo if host.control_plane or not new], first or others)
+    maintain(steps, first, last, new)
+    if first and others and options.soak_s:
+        replaced = {one.old: one.new.name for one in new.replacements} if new else {}
+        soaks = ([_soak(steps, host.name, replaced.get(host.name, host.name), options.soak_s)] for host in first)
+        steps.build.wave(*soaks)
+    maintain(steps, others, last, new)
+    what = order[0].name if len(order) == 1 else f"{len(order)} nodes"
+    return steps.build.plan(options.kind, f"{options.kind} {what}" if order else options.kind)
+
+
+def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
+    """Return workers, then control plane nodes, with the etcd leader last."""
+    return sorted(hosts, key=lambda host: (host.control_plane, host.etcd_leader))
+
+
+def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
+    """Download all packages while the nodes are in service. The first nodes of `order` install theirs, too."""
+    first = _next(steps, order)
+    if any(host.updates for host in hosts):
+        steps.build.wave(
+            *((*fetch(steps, host), *(install_in_service(steps, host) if host in first else ())) for host in hosts)
+        )
+
+
+def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "", new: NewWorkers | None = None) -> None:
+    """Add workers in batches, and control plane nodes one by one. `last` is the last node that is drained.
+
+    While workers are out of service, the next nodes install their updates. While a control plane node is out of
+    service they wait, because etcd may need all of the other members.
+    """
+    done, size = 0, steps.options.max_unavailable
+    while group := _next(steps, hosts[done : done + size]):
+        done += len(group)
+        if new and not group[0].control_plane:
+            batch = [one for host in group for one in new.replacements if one.old == host.name]
+            replace_batch(steps, batch, new.machines, new.request, partial(_update_machine, steps, new))
+        else:
+            following = () if group[0].control_plane else _next(steps, hosts[done : done + size])
+            nodes = (_node(steps, host, last) for host in group)
+            steps.build.wave(*nodes, *(install_in_service(steps, host) for host in following))
+    if updated := [host.name for host in hosts if host.updates and (host.control_plane or not new)]:
+        steps.build.wave(*([steps.build.step(node, TidyParams(), PATCH_S)] for node in updated))
+
+
+def _next(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
+    """Return the next batch: the nodes that are out of service together."""
+    return [host for host in hosts[: steps.options.max_unavailable] if not host.control_plane] or hosts[:1]
+
+
+def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
+    """Install the downloaded updates, and reboot. A node is only drained if its pods would be disrupted."""
+    node = host.name
+    yield steps.baseline(node)
+    if node in steps.control_planes:
+        yield steps.gate(node, "before", "api", "etcd")
+    yield from install_in_service(steps, host)
+    if host.disturbed:
+        yield from _out_of_service(steps, host, last)
+        return
+    if check := steps.build.latest(node, CheckRebootParams):
+        for step in _out_of_service(steps, host, last):
+            yield replace(step, params=msgspec.structs.replace(step.params, only_if=check))
+    # A node that rebooted has already passed its health checks.
+    yield steps.gate(node, "updated", *steps.node_checks(node), unless=check)
+
+
+def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
+    """Drain the node, do what is left to do, and put the node back into service."""
+    node = host.name
+    yield steps.cordon(node)
+    yield from steps.wait_for_jobs(node)
+    yield steps.drain(node)
+    yield from install(steps, host)
+    yield from reboot(steps, host)
+    # The next drain needs a stable API.
+    lasting = node in steps.control_planes and node != last
+    yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
+    yield steps.uncordon(node)
+    yield steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))
+
+
+def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+    """Download the updates of a host."""
+    if host.updates:
+        yield steps.build.step(host.name, FetchParams(updates=host.updates), FETCH_S)
+
+
+def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+    """Install the updates of a host before its drain, if they do not disrupt pods."""
+    if not host.restarts:
+        yield from install(steps, host)
+
+
+def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+    """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
+    node, build = host.name, steps.build
+    if host.updates and not build.latest(node, InstallUpdatesParams):
+        control_planes = steps.control_planes if host.restarts else ()
+        yield build.step(node, InstallUpdatesParams(updates=host.updates, control_planes=control_planes), INSTALL_S)
+    if host.reboot is None and not build.latest(node, CheckRebootParams):
+        yield build.step(node, CheckRebootParams(), PATCH_S)
+
+
+def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+    """Reboot a host, if it has to."""
+    if host.reboot is not False:
+        params = RebootParams(
+            control_planes=steps.control_planes,
+            accept=tuple(name for name in steps.options.accept if name in TRANSIENT),
+            only_if=steps.build.latest(host.name, CheckRebootParams),
+        )
+        yield steps.build.step(host.name, params, steps.options.reboot_timeout_s)
+
+
+def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
+    """Update a machine before it joins, and reboot it if it then needs that."""
+    build, place, selection = steps.build, place_of(machine), new.selection
+    params = UpdateMachineParams(packages=selection.packages, exclude=selection.exclude, **place)
+    yield build.step(machine.name, params, FETCH_S + INSTALL_S)
+    if new.reboots:
+        check = build.step(machine.name, CheckRebootParams(**place), PATCH_S)
+        yield check
+        yield build.step(
+            machine.name, RebootParams(bare=True, only_if=check.id, **place), steps.options.reboot_timeout_s
+        )
+
+
+def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[SoakParams]:
+    """Wait until the cluster has been healthy for this time, with `node`, which may have replaced `old`."""
+    params = SoakParams(
+        checks=(*steps.node_checks(node), "owners", "budgets"),
+        version="",
+        control_planes=steps.control_planes,
+        lasts_s=0.0,
+        noted=steps.build.latest(old, BaselineParams),
+        soak_s=soak_s,
+    )
+    return steps.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer

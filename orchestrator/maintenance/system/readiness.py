@@ -1,0 +1,194 @@
+"""Pre-reboot checks: will everything that runs now come back, and is anything else changing the host? Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import Sections, define, sections
+from orchestrator.kube.model import KURED_LOCK, Node, Workload
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.shell import script
+from orchestrator.text import elapsed, names
+
+#: What a reboot would change on a host, and what else is active there.
+READINESS = define("readiness", script(__file__, "readiness.sh"), 60.0)
+#: Only the second part: package managers and shutdown inhibitors.
+ACTIVITY = define("others", script(__file__, "other_activity.sh"), 30.0)
+
+#: How long a run waits for other activity on a host to finish.
+BUSY_WAIT_S = 300.0
+#: Findings about activity that finishes by itself.
+TRANSIENT = frozenset({"PackageLock", "ShutdownBlocked", "RebootDaemonAtWork"})
+#: The errors that `--accept` overrides.
+ACCEPTABLE = (
+    *("NotEnabled", "SwapReturns", "Hostname", "MountedByHand", "FstabDevice", "WouldNotStart"),
+    *("UnfinishedPackages", "ShutdownPlanned", "TwoEtcdMembers", *sorted(TRANSIENT)),
+)
+
+#: Name of a runtime in a Node object -> its services.
+_RUNTIMES: Mapping[str, frozenset[str]] = {
+    "containerd": frozenset({"containerd"}),
+    "cri-o": frozenset({"crio"}),
+    "docker": frozenset({"containerd", "docker", "cri-docker"}),
+}
+#: State of a unit that does not start at boot -> the systemctl verb that fixes it. Source: systemctl(1), `is-enabled`:
+#: static units have no `[Install]` section and are started by others. Generators enable units at runtime, on each boot.
+_START = {"disabled": "enable", "masked": "unmask"}
+#: D-Bus starts a service with a bus name on demand.
+_STARTED_BY = ("WantedBy", "RequiredBy", "TriggeredBy", "BusName")
+#: How many packages a finding lists.
+_NAMED = 5
+#: Workloads that drain and reboot nodes by themselves. Flatcar's agents wait for their operator.
+_REBOOT_DAEMONS = re.compile("kured|system-upgrade-controller|flatcar-linux-update-operator")
+#: org.freedesktop.login1(5), `ListInhibitors`, as busctl prints it. Since systemd 257, root waits for `block`, too.
+_INHIBITOR = re.compile(r'"([^"]*)" "([^"]*)" "([^"]*)" "block" \d+ (\d+)')
+#: A more recent cordon suggests that someone is working on the node.
+_RECENT_S = 600.0
+
+
+def host_findings(node: Node, answer: str, *, reboots: bool) -> Iterator[Finding]:
+    """Parse the output of `READINESS`. Boot problems are only warnings if the run does not reboot the host."""
+    parts = sections(answer)
+    for finding in _boot(node, parts):
+        warning = finding.severity is Severity.ERROR and not reboots
+        yield replace(finding, severity=Severity.WARNING) if warning else finding
+    if reboots and "openrc" in parts:
+        drain, uncordon = suggest.orchestrator("drain", node.name), suggest.orchestrator("uncordon", node.name)
+        remedy = f"run `{drain}`, reboot the host manually, then run `{uncordon}`"
+        text = "the host uses OpenRC, but reboots require systemd"
+        yield Finding("NoSystemd", Severity.FORBIDDEN, node.name, text, remedy)
+    yield from (f for f in other_activity(node.name, parts) if reboots or f.check != "ShutdownBlocked")
+
+
+# ---- the next boot --------------------------------------------------------------------------------------------------
+
+
+def _boot(node: Node, parts: Sections) -> Iterator[Finding]:
+    """Find what runs now but would not run after a reboot."""
+    yield from _not_enabled(node, parts)
+    arguments = parts.text("kubelet").splitlines()
+    accepts_swap = "false" in parts.text("settings") or "--fail-swap-on=false" in arguments
+    if (swap := parts.text("swap").splitlines()) and arguments and not accepts_swap:
+        text = f"a reboot turns swap back on, and this kubelet does not start with swap: {', '.join(swap)}"
+        yield Finding("SwapReturns", Severity.ERROR, node.name, text, "systemctl mask swap.target")
+    name = parts.text("hostname").lower()
+    overridden = any(argument.startswith("--hostname-override") for argument in arguments)
+    follows_host = (arguments and not overridden) or parts.text("named").lower() == node.name
+    # A host without a static hostname gets one from the network.
+    if name and follows_host and name != node.name and not name.startswith("localhost"):
+        text = f"a reboot changes the hostname to {name}, so the kubelet would register as a different node"
+        yield Finding("Hostname", Severity.ERROR, node.name, text, f"hostnamectl set-hostname {node.name}")
+    for mount in parts.text("mounts").splitlines():
+        text = f"{mount} was mounted manually, so its data would be missing after a reboot"
+        remedy = f"findmnt -n -o UUID,TARGET,FSTYPE {mount} | sed 's/^/UUID=/; s/$/ defaults 0 2/' >> /etc/fstab"
+        yield Finding("MountedByHand", Severity.ERROR, node.name, text, remedy)
+    for line in parts.text("absent").splitlines():
+        device, _, mount = line.partition(" ")
+        text = f"/etc/fstab mounts {device} at {mount}, but that device does not exist, so the host would not boot"
+        yield Finding(
+            "FstabDevice", Severity.ERROR, node.name, text, f"sed -i '\\|^{device}[[:space:]]|s/^/#/' /etc/fstab"
+        )
+    for line in parts.text("broken").splitlines():
+        text, _, remedy = line.partition("\t")
+        yield Finding("WouldNotStart", Severity.ERROR, node.name, text, remedy)
+    for line in parts.text("temporary").splitlines():
+        text, _, remedy = line.partition("\t")
+        yield Finding("UntilBoot", Severity.WARNING, node.name, f"{text} after a reboot", remedy)
+    # Source: dpkg, `audit`: each package is on an indented line, followed by its description.
+    unfinished = re.findall(r"^ (\S+)", parts["unfinished"][0].text, re.MULTILINE) if "unfinished" in parts else []
+    repair = "dpkg --configure -a && apt-get --fix-broken install" if unfinished else "dnf remove --duplicates"
+    if unfinished := unfinished or parts.text("doubled").split():
+        text = f"the installation of {names(unfinished, _NAMED)} was interrupted or failed"
+        yield Finding("UnfinishedPackages", Severity.ERROR, node.name, text, repair)
+
+
+def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
+    """Find running services that do not start at boot. This is an error if the node needs the service."""
+    needed = {"kubelet", *parts.text("needed").split()}
+    if "-k3s" not in node.container_runtime:  # k3s and RKE2 start their own build of containerd
+        needed |= _RUNTIMES.get(node.container_runtime.partition("://")[0], frozenset())
+    for name, state in _not_started(parts.text("services")):
+        if name in needed or state in _START:
+            text = f"{name} is running, but would not start after a reboot: its unit is {state}"
+            severity = Severity.ERROR if name in needed else Severity.WARNING
+            remedy = f"systemctl {_START.get(state, 'add-wants multi-user.target')} {name}"
+            yield Finding("NotEnabled", severity, node.name, text, remedy)
+
+
+def _not_started(text: str) -> Iterator[tuple[str, str]]:
+    """Return the running services that nothing starts at boot, and the states of their units."""
+    for unit in re.split(r"\n\s*\n", text):
+        values = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
+        name, state = values.get("Id", "").removesuffix(".service"), values.get("UnitFileState", "")
+        started = any(values.get(key) for key in _STARTED_BY)
+        if name and (not started or state == "masked"):
+            yield name, state or "unknown"
+
+
+# ---- other activity -------------------------------------------------------------------------------------------------
+
+
+def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
+    """Find processes that are changing packages or blocking a shutdown."""
+    known = set()
+    for section in parts.get("lock", ()):
+        file, process = section.words
+        if process not in known:
+            text = f"process {process} ({section.text.strip()}) holds the lock on {file}"
+            yield Finding("PackageLock", Severity.ERROR, node, text, _package_job_hint(file))
+        known.add(process)
+    if not known and (jobs := parts.text("jobs")):
+        yield Finding("PackageLock", Severity.ERROR, node, f"{jobs.split()[0]} is running", _package_job_hint(jobs))
+    for line in parts.text("reboots").splitlines():
+        text, _, remedy = line.partition("\t")
+        yield Finding("RebootDaemon", Severity.WARNING, node, f"{text} by itself, without a drain", remedy)
+    if planned := parts.text("planned"):
+        severity = Severity.WARNING if planned.startswith("reboot") else Severity.ERROR
+        yield Finding("ShutdownPlanned", severity, node, f"the host has a scheduled {planned}", "shutdown -c")
+    for what, who, why, process in _INHIBITOR.findall(parts.text("inhibitors")):
+        if "shutdown" in what.split(":") and process not in known:
+            text = f"{who} (process {process}) is blocking shutdown: {why}"
+            yield Finding(
+                "ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {process}"
+            )
+
+
+def _package_job_hint(what: str) -> str:
+    """Return the hint for an apt or dnf job, given its lock file or its unit."""
+    timer = "'dnf-automatic*.timer'" if "rpm" in what or "dnf" in what else "apt-daily-upgrade.timer"
+    return f"wait for it to finish. To keep it from starting again: systemctl stop {timer}"
+
+
+def cluster_findings(nodes: Iterable[Node], workloads: Iterable[Workload], now: float) -> Iterator[Finding]:
+    """Find reboot daemons and people that may also take nodes out of service."""
+    known = {node.name for node in nodes}
+    for daemon in workloads:
+        if not daemon.controller and _REBOOT_DAEMONS.search(daemon.name):
+            yield from _reboot_daemon(daemon, known)
+    for node in nodes:
+        by = node.cordoned_by
+        if node.unschedulable and node.cordon is None and by and by.at and now - by.at < _RECENT_S:
+            text = f"{by.name} cordoned the node {elapsed(now - by.at)} ago; someone may be working on it"
+            yield Finding("JustCordoned", Severity.WARNING, node.name, text, "ask them, or wait until they are done")
+
+
+def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding]:
+    """Report a reboot daemon, unless it has been paused."""
+    target = (daemon.kind.lower(), daemon.name, "-n", daemon.namespace)
+    # Source: kured, `pkg/daemonsetlock`: who holds the lock; its documentation, "Disabling Reboots", for the remedy.
+    holders = re.findall(r'"nodeID": *"([^"]+)"', daemon.kured_lock)
+    if busy := [holder for holder in holders if holder in nodes]:
+        text = f"{daemon.name} is draining or rebooting {', '.join(busy)}"
+        show_lock = suggest.kubectl("get", *target, "-o", "jsonpath={.metadata.annotations}")
+        remedy = f"wait until it releases its lock. To check: {show_lock}"
+        yield Finding("RebootDaemonAtWork", Severity.ERROR, CLUSTER, text, remedy)
+    elif not holders:
+        text = f"{daemon.name} may drain and reboot other nodes during the run"
+        remedy = f"remove it during the run, or scale it down: {suggest.kubectl('scale', *target, '--replicas=0')}"
+        if "kured" in daemon.name:
+            pause = suggest.kubectl("annotate", *target, f'{KURED_LOCK}={{"nodeID":"manual"}}')
+            remedy = f"to pause it: {pause}\nafterwards: {suggest.kubectl('annotate', *target, f'{KURED_LOCK}-')}"
+        yield Finding("RebootDaemon", Severity.WARNING, CLUSTER, text, remedy)

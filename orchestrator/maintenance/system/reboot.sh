@@ -1,0 +1,26 @@
+. ./cluster/facts/processes.sh; . ./cluster/facts/own_api.sh; . ./maintenance/components/stop_api_server.sh
+release_lease() {
+  lease=/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager
+  own_api --request-timeout=2s get --raw "$lease" | sed "s/\"holderIdentity\":\"$(hostname)_[^\"]*\",//" |
+    own_api --request-timeout=2s replace --raw "$lease" -f - > /dev/null
+}
+# A lease that is not released leaves the cluster without a leader for 15 s. Also, systemd would wait up to 90 s for the
+# API server to exit.
+stopped=$(unit_of rke2)
+stopped=${stopped:-kubelet}
+if runs kube-apiserver; then
+  systemctl stop "$stopped" # it would start them again
+  leaders="$(pids_of kube-scheduler) $(pids_of kube-controller-manager)"
+  kill $leaders
+  for process in $leaders; do timeout 2 tail -s 0.1 --pid="$process" -f /dev/null; done
+  release_lease
+  stop_api_server
+elif process=$(process_of kube-apiserver) && [ -n "$process" ]; then
+  server=$(unit_of kube-apiserver) leaders="$(unit_of kube-scheduler) $(unit_of kube-controller-manager)"
+  stopped="$server $leaders"
+  systemctl stop $leaders
+  release_lease
+  systemctl stop --no-block "$server"
+  timeout 2 tail -s 0.1 --pid="$process" -f /dev/null || systemctl kill --signal=KILL "$server"
+fi
+systemctl reboot "$@" || systemctl start $stopped

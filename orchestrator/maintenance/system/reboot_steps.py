@@ -1,0 +1,165 @@
+"""The steps that check whether a node needs a reboot, and reboot it."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from datetime import UTC, datetime
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.queries import REBOOT
+from orchestrator.cluster.facts.reboot import parse_reboot
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import check_result
+from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.runner import StepContext
+from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
+from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.health.health_gate import MOST_PROBLEMS, LeaseAge, node_problem
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.system.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
+from orchestrator.shell import script
+
+#: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
+#: kube-proxy is active once it has written its rules: until then, the node cannot reach any Service.
+#: Source: kube-proxy serves metrics on port 10249 of the host, and sets the checked one after it has written all rules.
+BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
+#: On a control plane node, the leaders release their leases first.
+#: Source: kube-scheduler does so on exit (`ReleaseOnCancel`). kube-controller-manager does not, unless the feature
+#: ControllerManagerReleaseLeaderElectionLockOnExit is on: 1.36 to 1.38 have it off. Its identity is the host's name,
+#: `_`, and a UUID. client-go's leader election takes a lease without a holder at once.
+_SCRIPT = script(__file__, "reboot.sh")
+#: Starts after a delay, so that the SSH command can return cleanly. The argument `-i` ignores inhibitors.
+#: Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
+REBOOT_COMMAND = ("systemd-run", "--collect", "sh", "-c", f"sleep 0.5\n{_SCRIPT}".replace("$", "$$"))
+
+
+class CheckRebootParams(Params, frozen=True):
+    """The check needs no parameters besides the node."""
+
+    ACTION = "system.check"
+
+
+class CheckReboot:
+    """Record whether the host needs a reboot now. Later steps of the node may depend on it (`only_if`)."""
+
+    params = CheckRebootParams
+
+    def __init__(self) -> None:
+        self._recorded: set[str] = set()
+
+    def probe(self, reader: ClusterReader, step: Step[CheckRebootParams]) -> Facts:
+        """Query the host. An unknown result counts as no reboot needed."""
+        answer = parse_reboot(reader.ask(step.node, REBOOT))
+        return {"needed": answer.required is True, "packages": list(answer.packages)}
+
+    def decide(self, facts: Facts, step: Step[CheckRebootParams], previous: Previous) -> Decision:
+        if step.id not in self._recorded:
+            return Needed("check whether the host needs a reboot")
+        return Done("a reboot is needed" if previous[step.id]["needed"] else "no reboot is needed")
+
+    def apply(self, writer: ClusterWriter, step: Step[CheckRebootParams], facts: Facts, run: StepContext) -> None:
+        """Change nothing: the journal records the probe's facts."""
+        self._recorded.add(step.id)
+
+
+class RebootParams(Params, frozen=True):
+    """How to reboot a host."""
+
+    ACTION = "system.reboot"
+
+    bare: bool = False  # the host has not joined the cluster yet
+    accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
+
+
+class Reboot:
+    """Reboot a host, and wait until the node is Ready again."""
+
+    params = RebootParams
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._leases = LeaseAge(clock)
+        self._seen: dict[str, float] = {}  # node -> when its host last responded
+
+    def probe(self, reader: ClusterReader, step: Step[RebootParams]) -> Facts:
+        """Read the boot ID, the running units and the node's status. `away` is why the host is unreachable."""
+        try:
+            parts = sections(reader.ask(step.node, BOOT))
+        except OtherMachine:
+            raise
+        except HostError as err:
+            last = self._seen.get(step.node)
+            away = f"is unreachable: {err}"
+            if last:
+                away = f"has been unreachable since {datetime.fromtimestamp(last, UTC):%H:%M:%S} UTC: {err}"
+            return {"boot": "", "units": {}, "away": away, "problem": "", "pods": {}}
+        self._seen[step.node] = self._clock.wall()
+        units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
+        boot = parts.text("boot")
+        problem, pods = ("", {}) if step.params.bare else self._ask_api(reader, step, boot)
+        return {"boot": boot, "units": units, "away": "", "problem": problem, "pods": pods}
+
+    def _ask_api(self, reader: ClusterReader, step: Step[Any], boot: str) -> tuple[str, dict[str, list[str]]]:
+        """Return why the API server does not see the node Ready in this boot, or "", and pod -> running containers."""
+        try:
+            pods = {pod.key: list(pod.containers) for pod in reader.pods_on(step.node).pods if pod.containers}
+            if reader.node(step.node).boot_id != boot:
+                return "its kubelet has not reported since the boot", pods
+            return node_problem(self._leases, reader, step.node), pods
+        except OrchestratorError as err:
+            if not err.retryable:
+                raise
+            return f"the API server is unreachable: {err}", {}
+
+    def decide(self, facts: Facts, step: Step[RebootParams], previous: Previous) -> Decision:
+        """Done when the host has a new boot ID, and everything that ran before is running again."""
+        before = previous.get(step.id)
+        if before is None:
+            if facts["away"]:
+                return Blocked(f"{step.node} {facts['away']}", str(suggest.orchestrator("hosts check", step.node)))
+            return Needed("reboot the host")
+        if facts["away"]:
+            return Needed(f"{step.node} {facts['away']}")
+        if facts["boot"] == before["boot"]:
+            return Needed("the host has not shut down yet")
+        down = [f"{unit} is {facts['units'].get(unit, 'inactive')}" for unit, state in before["units"].items()
+                if state == "active" and facts["units"].get(unit) != "active"]  # fmt: skip
+        # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
+        old = [pod for pod, containers in facts["pods"].items() if {*containers} & {*before["pods"].get(pod, ())}]
+        waiting = [f"these pods have not restarted yet: {', '.join(old[:MOST_PROBLEMS])}"] if old else []
+        problems = [*down, *filter(None, [facts["problem"]]), *waiting]
+        if problems:
+            return Needed(f"{step.node} booted, but {'; '.join(problems)}")
+        return Done("booted" if step.params.bare else "booted and Ready")
+
+    def apply(self, writer: ClusterWriter, step: Step[RebootParams], facts: Facts, run: StepContext) -> None:
+        """Reboot, unless an earlier attempt did, and wait for the node."""
+        if step.node in step.params.control_planes:
+            run.emit("step.progress", api_down=True)
+        if facts["boot"] == run.before["boot"]:
+            self._reboot(writer, step, run)
+
+        def waits_for() -> str:
+            writer.host(step.node)  # drops cached facts
+            decision = self.decide(self.probe(writer, step), step, {step.id: run.before})
+            return "" if isinstance(decision, Done) else decision.why
+
+        poll_until_clear(run, waits_for, step.timeout_s or math.inf)
+
+    def _reboot(self, writer: ClusterWriter, step: Step[RebootParams], run: StepContext) -> None:
+        def busy() -> str:
+            found = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
+            return next((f.text for f in found if f.check in TRANSIENT and f.check not in step.params.accept), "")
+
+        if why := poll_until_clear(run, busy, BUSY_WAIT_S):
+            raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
+        wait_for_quorum_without(writer, step, {"trace": ""}, run)
+        run.guard()
+        host = writer.host(step.node)
+        command = (*REBOOT_COMMAND, "sh", "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
+        with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
+            check_result(host, host.run(command, timeout_s=30.0))

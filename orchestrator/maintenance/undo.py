@@ -1,0 +1,116 @@
+"""The plan that undoes a run, and whether `undo` is worth suggesting. Stored plans call an undo `release`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.engine import journal, runs
+from orchestrator.engine.journal import Contents
+from orchestrator.engine.plan import Plan, Previous, display_title
+from orchestrator.errors import OrchestratorError, Refused
+from orchestrator.features import Run, load, run_kind
+from orchestrator.maintenance.packages.hold_steps import hold_again
+
+_CORDON, _RETURN = "node.cordon", "node.return"
+#: The step with which a playbook undoes the run of its current command.
+_UNDO_COMMAND = "playbook.release"
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Return the plan that undoes what `run` has done so far."""
+    if not run_kind(plan.kind).undo:
+        raise Refused(
+            f"run {run} ({display_title(plan.title)}) cannot be undone",
+            remedy=f"to finish it: {suggest.orchestrator('resume', run)}",
+        )
+    return _plan_with(run_kind(plan.kind).undo, run, plan, previous)
+
+
+def undo_or_abandon(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Return the plan of `undo --abandon`. If maintenance cannot be undone, its nodes still return to service.
+
+    Other runs that refuse an undo cannot be abandoned: only `resume` restarts the components that they stopped.
+    """
+    kind = run_kind(plan.kind)
+    if not kind.undo:
+        return Plan("release", f"release {run}", ())
+    try:
+        return undo(run, plan, previous)
+    except Refused:
+        if not kind.maintenance:
+            raise
+    return _plan_with(Run().undo, run, plan, previous)
+
+
+def _plan_with(planner: str, run: str, plan: Plan, previous: Previous) -> Plan:
+    undone: Plan = load(planner)(run, plan, previous)
+    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, previous)))
+
+
+def undoes_everything(kind: str, undo_plan: Plan) -> bool:
+    """Return whether this plan covers all changes of a run. If none of its steps is needed, the run left nothing."""
+    declared = run_kind(kind)
+    if declared.keeps_versions:
+        return False
+    # The default undo only knows about cordons, so it has no steps for other work.
+    return declared.undo != Run().undo or bool(undo_plan.waves)
+
+
+def would_undo(run: str) -> bool:
+    """Return whether undoing a run would change anything, according to its journal."""
+    try:
+        known = journal.read(runs.directory(run))
+    except OrchestratorError:
+        return bool(run_kind(runs.kind_of(run)).undo)
+    try:
+        undo_plan = undo(run, known.plan, known.previous)
+    except OrchestratorError:
+        return False
+    except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
+        return True
+    if any(step.action == _UNDO_COMMAND for step in undo_plan.steps()):
+        return any(would_undo(each.id) for each in runs.listing() if each.playbook == run and each.open)
+    changed = {step.node for step in undo_plan.steps()}
+    if run_kind(known.plan.kind).keeps_versions:
+        changed -= {node for node, cordoned in _cordons(known).items() if not cordoned}
+    return bool(changed)
+
+
+def would_stay_open(run: str) -> bool:
+    """Return whether the run has made changes, and `undo` would revert none of them.
+
+    Raise Refused if the run is past the point at which it can be undone or abandoned.
+    """
+    known = journal.read(runs.directory(run))
+    if not known.previous or would_undo(run):
+        return False
+    if not run_kind(known.plan.kind).undo:
+        return True
+    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.previous))
+
+
+def _cordons(run: Contents) -> dict[str, bool]:
+    """Return each node that the run began to cordon, and whether the run has left it cordoned."""
+    last = {
+        step.node: step for step in run.plan.steps() if step.id in run.previous and step.action in (_CORDON, _RETURN)
+    }
+    return {node: step.action == _CORDON or step.id not in run.done for node, step in last.items()}
+
+
+def next_commands(run: str) -> list[tuple[str, str]]:
+    """Return a label and a command for each thing that can be done with a stopped run."""
+    commands = [("To continue", suggest.orchestrator("resume", run))]
+    kind = run_kind(runs.kind_of(run))
+    if would_undo(run):
+        label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
+        commands.append((label, suggest.orchestrator("undo", run)))
+    elif kind.maintenance and any(_cordons(journal.read(runs.directory(run))).values()):
+        commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run, "--abandon")))
+    return [(label, str(command)) for label, command in commands]
+
+
+def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:
+    """Return a line for each label and command."""
+    return [f"{label + ':':<12} {command}" for label, command in commands]

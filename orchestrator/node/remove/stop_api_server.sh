@@ -1,2 +1,0 @@
-. ./steps/stop_api_server.sh
-stop_api_server

@@ -1,1 +1,0 @@
-"""Several commands as one file and one run: `play`."""

@@ -1,1 +1,0 @@
-"""Where a host's Kubernetes binaries come from: apt, dnf, or plain files."""

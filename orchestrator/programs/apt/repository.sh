@@ -1,9 +1,0 @@
-# $1 minor version
-# Change apt's source files to the repository of that minor version. If only apt's lists show which repository has
-# Kubernetes, they are updated first.
-. ./programs/apt/sandbox.sh; . ./programs/apt/update.sh; . ./programs/move_sources.sh
-if [ "$how" = apt ]; then
-  update -o Dir::Etc::sourcelist="$dir/none.list" -o Dir::Etc::sourceparts="$dir/parts" \
-    -o APT::Update::Error-Mode=any || exit
-fi
-move_sources "$1"

@@ -1,4 +1,0 @@
-# Like apt/prefetch.sh. The binaries are already on the host, so only pull the images that are still missing.
-set -u
-. ./cluster/facts/temp_dir.sh; . ./programs/files/places.sh; . ./programs/images.sh
-[ "$3" = no ] || pull_images "$(kept_at "$(place_of kubeadm)" "$2")" "$2"

@@ -1,1 +1,0 @@
-"""List, report on, resume and undo runs."""

@@ -1,1 +1,0 @@
-"""The read-only commands `status`, `unmanaged` and `doctor`."""

@@ -1,0 +1,217 @@
+"""The SSH route to a host, from the user's own SSH settings: jump hosts, addresses, keys and files.
+
+Source: ssh_config(5). `StrictHostKeyChecking` is ignored: host keys are always checked.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import platform
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from orchestrator.errors import BadUsage
+from orchestrator.transport.known_hosts import SSH_PORT, known_name
+from orchestrator.transport.locate import format_destination, parse_destination
+from orchestrator.transport.settings import (
+    HOST,
+    SYSTEM_FILE,
+    USER_FILE,
+    SettingsReader,
+    SshSettings,
+    account_home,
+    local_user,
+    on_stderr,
+)
+
+CONNECT_S = 10.0
+#: The maximum depth of nested ProxyJump settings.
+MOST_HOPS = 8
+_USER = re.compile(r"[A-Za-z0-9_.@\\$+-]+")
+
+
+@dataclass(frozen=True, slots=True)
+class Hop:
+    """One SSH server on the route to a host."""
+
+    alias: str  # the host's name for the operator
+    address: str  # the address to connect to
+    port: int
+    user: str
+    key_name: str  # the host's name in known_hosts
+    key_files: tuple[Path, ...]  # private keys, or their public halves, in ssh's order; they need not exist
+    certificate_files: tuple[Path, ...]  # certificates, besides those next to the keys
+    agent: str  # the agent's socket, or ""
+    identities_only: bool  # use only those of the agent's keys that are also in `key_files`
+    known_files: tuple[Path, ...]
+    new_keys: Path | None  # the known_hosts file for new keys, or None
+    revoked_keys: Path | None  # the file of revoked host keys, or None
+    hash_names: bool  # hash new names in known_hosts
+    proxy_command: str  # the command that makes the connection; "" for a direct one
+    debug_command: str  # the ssh command that helps to debug a problem
+    connect_s: float
+    instead: Hop | None = None  # the same host at its next address, to try if this one does not respond
+    destination: str = ""  # the argument for `hosts trust`: the alias, with the port unless the settings have it
+
+    def __str__(self) -> str:
+        address = f"[{self.address}]" if ":" in self.address else self.address
+        return f"{self.user}@{self.address}" if self.port == SSH_PORT else f"{self.user}@{address}:{self.port}"
+
+
+#: The jump hosts in order, then the host itself.
+Route = tuple[Hop, ...]
+
+
+class SshConfig:
+    """The SSH settings of the user. `log` is called with a message if there is no ssh program to read them."""
+
+    def __init__(
+        self,
+        user_file: Path = USER_FILE,
+        system_file: Path | None = SYSTEM_FILE,
+        *,
+        program: str = "ssh",
+        log: Callable[[str], None] = on_stderr,
+    ) -> None:
+        self._read = functools.cache(SettingsReader(user_file, system_file, program, log).read)
+
+    def route(
+        self, alias: str, address: str = "", user: str = "", port: int = 0, *, others: Sequence[str] = ()
+    ) -> Route:
+        """Return the route to a host.
+
+        `address` applies unless the settings have a HostName; `others` are tried if it does not respond. `user` and
+        `port` override the settings.
+        """
+        return self._route(alias.strip("[]"), (address, *others) if address else (), user, port, 0)
+
+    def _route(self, alias: str, addresses: Sequence[str], user: str, port: int, depth: int) -> Route:
+        if depth >= MOST_HOPS:
+            raise BadUsage(
+                f"{alias}: ProxyJump is nested more than {MOST_HOPS} times, or forms a loop",
+                remedy="fix ProxyJump in ~/.ssh/config",
+            )
+        settings = self._settings(alias, next(iter(addresses), ""), user, port)
+        target = _hop(settings, alias, addresses, port)
+        if not (jump := settings.one("proxyjump")):
+            return (target,)
+        # As in ssh, the first jump host can have its own ProxyJump. Each later one is reached through the previous one.
+        first, *later = (_parse_jump(word) for word in jump.split(","))
+        return (
+            *self._route(first[0], (), first[1], first[2], depth + 1),
+            *(_hop(self._read(*jump), jump[0], (), jump[2]) for jump in later),
+            target,
+        )
+
+    def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
+        """Return the settings of `ssh NAME` if a block matches the name, otherwise those of `ssh ADDRESS`."""
+        if not address or address == alias:
+            return self._read(alias, user, port)
+        with contextlib.suppress(BadUsage):  # ssh may refuse the name only; it reports a bad file for the address, too
+            by_name = self._read(alias, user, port)
+            if by_name.named or by_name.one("hostname") != alias:
+                return by_name
+        return self._read(address, user, port)
+
+
+def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
+    host_name = settings.one("hostname")
+    addresses = addresses if addresses and host_name in (alias, addresses[0]) else (host_name,)
+    first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
+    instead = None
+    for hop in reversed(others):
+        instead = replace(hop, key_name=first.key_name, instead=instead)
+    return replace(first, instead=instead, destination=format_destination(alias, port))
+
+
+def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
+    user, digits = settings.one("user"), settings.one("port") or str(SSH_PORT)
+    if not digits.isdecimal() or not 0 < (port := int(digits)) < 65536:  # the simpler parser does not check this
+        raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="fix it in ~/.ssh/config")
+    if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
+        raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
+    if settings.yes("proxyusefdpass"):
+        raise BadUsage(
+            f"{alias}: ProxyUseFdpass is not supported",
+            remedy=f"use a ProxyCommand that relays, such as nc, for {alias}",
+        )
+    key_alias = settings.one("hostkeyalias").lower()
+    tokens = {
+        "%": "%",
+        "h": address,
+        "n": settings.name,
+        "k": key_alias or settings.name,
+        "p": str(port),
+        "r": user,
+        "u": local_user(),
+        "i": str(os.getuid()),
+        "d": str(Path.home()),
+        "l": platform.node(),
+        "L": platform.node().partition(".")[0],
+    }
+    user_files, system_files = (_paths(settings.one(k), tokens) for k in ("userknownhostsfile", "globalknownhostsfile"))
+    timeout = settings.one("connecttimeout")
+    options = "" if port == SSH_PORT else f"-p {port} "
+    options += "" if address == settings.one("hostname") else f"-o HostName={address} "
+    return Hop(
+        alias=alias,
+        address=address,
+        port=port,
+        user=user,
+        key_name=key_alias or known_name(address, port),
+        key_files=tuple(_path(file, tokens) for file in settings.all("identityfile")),
+        certificate_files=tuple(_path(file, tokens) for file in settings.all("certificatefile")),
+        agent=_agent(settings.values.get("identityagent", ("SSH_AUTH_SOCK",))[0], tokens),
+        identities_only=settings.yes("identitiesonly"),
+        known_files=(*user_files, *system_files),
+        new_keys=next(iter(user_files), None),
+        revoked_keys=_path(revoked, tokens) if (revoked := settings.one("revokedhostkeys")) else None,
+        hash_names=settings.yes("hashknownhosts"),
+        proxy_command=_expand(settings.one("proxycommand"), tokens),
+        debug_command=f"ssh -v {options}{shlex.quote(f'{user}@{settings.name}')}",
+        connect_s=float(timeout) if timeout.isdigit() and int(timeout) else CONNECT_S,
+    )
+
+
+def _parse_jump(word: str) -> tuple[str, str, int]:
+    if not (jump := parse_destination(word.strip())):
+        raise BadUsage(f'invalid ProxyJump "{word}": must be [user@]host[:port]', remedy="fix it in ~/.ssh/config")
+    return jump.alias, jump.user, jump.port
+
+
+def _agent(setting: str, tokens: Mapping[str, str]) -> str:
+    """Return the agent's socket. Source: ssh_config(5), IdentityAgent: `none`, `SSH_AUTH_SOCK`, `$NAME`, or a path."""
+    if setting.lower() == "none":
+        return ""
+    if setting == "SSH_AUTH_SOCK":
+        return os.environ.get("SSH_AUTH_SOCK", "")
+    if re.fullmatch(r"\$\w+", setting):
+        return os.environ.get(setting[1:], "")
+    return str(_path(setting, tokens))
+
+
+def _expand(text: str, tokens: Mapping[str, str]) -> str:
+    """Replace tokens such as %h. Source: ssh_config(5), TOKENS."""
+    return re.sub("%(.)", lambda match: tokens.get(match[1], match[0]), text)
+
+
+def _paths(text: str, tokens: Mapping[str, str]) -> tuple[Path, ...]:
+    """Split a list of files. `ssh -G` separates them by spaces, without quotes, even if names have spaces."""
+    return tuple(_path(file, tokens) for file in re.split(r' (?=["/~$%])', text) if file)
+
+
+def _path(text: str, tokens: Mapping[str, str]) -> Path:
+    """Return the path of a file. Source: ssh_config(5), TOKENS and ENVIRONMENT VARIABLES."""
+    # Here `~` is $HOME. For ssh `~` is the account's directory, which `ssh -G` has already put in, so that directory is
+    # replaced by $HOME. Exception: a file outside of `.ssh` that exists was probably written with its full path.
+    text = re.sub(r"\$\{(\w+)\}", lambda match: os.environ.get(match[1], ""), text.strip('"'))
+    path = Path(_expand(text, tokens)).expanduser()
+    account = account_home()
+    if not path.is_relative_to(account) or (path.exists() and not path.is_relative_to(account / ".ssh")):
+        return path
+    return Path.home() / path.relative_to(account)

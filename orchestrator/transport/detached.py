@@ -1,0 +1,221 @@
+"""Detached commands: each runs once, and continues if the connection breaks or this process exits.
+
+On the host each command has a directory, `/var/lib/orchestrator/RUN/STEP`, with these files:
+
+    argv            the command line
+    run             the script that runs the command (`detached_run.sh`)
+    environment     the environment of a login, until `run` has read it: systemd knows no proxies of /etc/environment
+    started         process ID, start time and boot ID of `run`; only the process that creates this file continues
+    stdout, stderr  the output
+    timed_out       exists if the command was killed after its timeout
+    rc              the exit status, written atomically
+
+After a reboot of the host the boot ID in `started` shows that a command without `rc` was interrupted.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shlex
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from orchestrator.engine import retry
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import STATE, Completed, Host, check_result, describe_command
+from orchestrator.errors import (
+    CommandTimedOut,
+    CommandVanished,
+    FactUnreadable,
+    HostError,
+    HostUnreachable,
+    OrchestratorError,
+    Refused,
+)
+from orchestrator.shell import script
+from orchestrator.transport import commands
+from orchestrator.transport.output import CommandOutput
+
+#: How long one request waits on the host for new output.
+WATCH_S = 10
+#: Timeout of each request, in addition to such waiting.
+ASK_S = 30.0
+#: The maximum bytes of each stream in one response.
+PIECE_BYTES = 1 << 20
+#: Standard output that is kept in memory.
+KEEP_BYTES = 2 << 20
+
+# Exit statuses of the scripts.
+_OTHER_COMMAND, _RUNNING = 73, 76
+
+
+@dataclass(frozen=True, slots=True)
+class Unit:
+    """The identity of a detached command: a step of a run."""
+
+    run: str
+    step: str
+    root: str = STATE  # the directory for all runs on the host
+    systemd: bool = True  # use a systemd unit if the host has systemd, else a session of its own
+
+    @property
+    def directory(self) -> str:
+        """The command's directory on the host."""
+        return f"{self.root}/{_safe_name(self.run)}/{_safe_name(self.step)}"
+
+    @property
+    def name(self) -> str:
+        """The name of the systemd unit. Source: systemd.unit(5): at most 255 characters."""
+        return f"orchestrator-{_safe_name(self.run)}-{_safe_name(self.step)}"[:240] + ".service"
+
+
+def _safe_name(text: str) -> str:
+    return re.sub(r"[^A-Za-z0-9_.-]", "_", text).lstrip(".-") or "_"
+
+
+def run_detached(
+    host: Host,
+    argv: Sequence[str],
+    *,
+    unit: Unit,
+    timeout_s: float,
+    clock: Clock,
+    on_line: Callable[[str], None] | None = None,
+    waiting: Callable[[OrchestratorError, float], None] | None = None,
+) -> Completed:
+    """Run a command and wait until it exits, over as many connections as necessary.
+
+    If the same command was already started for `unit`, by any process, wait for that one instead. The host kills the
+    command `timeout_s` after its start. `on_line` is as for `Host.run`. `waiting` is called after each failure to reach
+    the host, with the error and the pause before the next attempt.
+
+    Raises:
+        Refused: The unit belongs to a different command.
+        CommandTimedOut: The command was killed after its timeout.
+        CommandVanished: The command stopped without an exit status. It is not started again.
+        HostUnreachable: The host cannot be reached. The command may still run.
+    """
+    began = clock.now()
+
+    def patiently(work: Callable[[], Completed], deadline: float) -> Completed:
+        try:
+            return retry.call(retry.HOST_DOWN, work, clock=clock, deadline=deadline, scheduled=waiting)
+        except HostUnreachable as err:
+            err.add_note(f"{describe_command(argv)} may still be running on {host.name}; see {unit.directory} there")
+            raise
+
+    patiently(lambda: _start(host, argv, unit, timeout_s), began + timeout_s)
+    deadline = clock.now() + timeout_s + commands.KILL_AFTER_S + commands.GRACE_S
+    with CommandOutput(on_line=on_line, keep_bytes=KEEP_BYTES) as output:
+        out = err = 0
+        while True:
+            status = _parse(host, unit, patiently(partial(_read, host, unit, out, err), deadline).stdout)
+            out, err = out + len(status.out), err + len(status.err)
+            output.out(status.out)
+            output.err(status.err)
+            if PIECE_BYTES in (len(status.out), len(status.err)):
+                continue
+            if status.state == "ended":
+                return Completed(tuple(argv), status.rc, output.stdout, output.stderr, clock.now() - began)
+            if status.state in ("late", "vanished", "absent") or clock.now() >= deadline:
+                raise _without_result(host, unit, status.state)
+
+
+def _without_result(host: Host, unit: Unit, state: str) -> HostError:
+    """Return the error for a command that was killed, has vanished, or is still running after its timeout."""
+    if state == "late":
+        return CommandTimedOut(
+            f"{host.name}: the command in {unit.directory} was killed after its timeout",
+            remedy=f"read {unit.directory}/stdout and stderr on {host.name}, remove the directory, and try again",
+        )
+    if state in ("vanished", "absent"):
+        reason = "the host went down, or the command was killed" if state == "vanished" else "its files are gone"
+        return CommandVanished(
+            f"{host.name}: the command in {unit.directory} stopped without an exit status: {reason}",
+            remedy=f"read {unit.directory}/stdout and stderr on {host.name} to see how far it got, remove the "
+            "directory, and try again",
+        )
+    return CommandTimedOut(
+        f"{host.name}: the command in {unit.directory} is still running after its timeout",
+        remedy=f"on {host.name}: systemctl status {unit.name}",
+    )
+
+
+def _after_last_script(argv: Sequence[str]) -> Sequence[str]:
+    """Return the words that identify a command. An earlier release may have started it with older scripts."""
+    for index in reversed(range(2, len(argv))):
+        if list(argv[index - 2 : index]) == ["sh", "-c"] and "\n" in argv[index]:
+            return argv[index + 1 :]
+    return argv
+
+
+def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Completed:
+    words = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
+    run = f"#!/bin/sh\nset -- {words}\n{script(__file__, 'detached_run.sh')}".encode()
+    digest = hashlib.sha256(run).hexdigest()
+    same = _after_last_script(argv)
+    args = [unit.directory, unit.name, shlex.join(argv), digest, "yes" if unit.systemd else "no", shlex.join(same)]
+    start = ["sh", "-c", script(__file__, "detached_start.sh"), "sh", *args]
+    done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)
+    if done.rc == _OTHER_COMMAND:
+        raise Refused(
+            f"{host.name}: {unit.directory} belongs to a command other than {describe_command(argv)}",
+            remedy=f"see {unit.directory}/argv on {host.name}, and remove the directory if it is not needed",
+        )
+    if done.rc:
+        reason = done.stderr[-256:].decode(errors="replace").strip() or f"exit status {done.rc}"
+        raise HostError(
+            f"{host.name}: cannot start {describe_command(argv)}: {reason}",
+            remedy=f"on {host.name}: ls -la {unit.directory}; df -h",
+        )
+    return done
+
+
+@dataclass(frozen=True, slots=True)
+class _JobStatus:
+    """The state of a command (running, ended, late, vanished or absent), and the new bytes of both streams."""
+
+    state: str
+    rc: int
+    out: bytes
+    err: bytes
+
+
+def _read(host: Host, unit: Unit, out: int, err: int, *, wait_s: int = WATCH_S, most: int = PIECE_BYTES) -> Completed:
+    args = [unit.directory, str(out), str(err), str(most), str(wait_s)]
+    argv = ["sh", "-c", script(__file__, "detached_read.sh"), "sh", *args]
+    return check_result(host, host.run(argv, timeout_s=ASK_S + wait_s, repeatable=True, private=True))
+
+
+def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
+    head, _, rest = answer.partition(b"\n")
+    try:
+        state, rc, out_bytes, err_bytes = head.decode().split()
+        out, err = int(out_bytes), int(err_bytes)
+        if out + err != len(rest):
+            raise ValueError(f"{len(rest)} bytes instead of {out} and {err}")
+        return _JobStatus(state, int(rc) if state == "ended" else -1, rest[:out], rest[out:])
+    except ValueError as why:
+        raise FactUnreadable(
+            f"{host.name}: cannot read the state of {unit.directory}: {why}",
+            remedy=f"on {host.name}: ls -la {unit.directory}",
+        ) from why
+
+
+def state(host: Host, unit: Unit) -> tuple[str, int]:
+    """Return the state of a command (absent, running, ended, late or vanished), and its exit status if it ended."""
+    status = _parse(host, unit, _read(host, unit, 0, 0, wait_s=0, most=0).stdout)
+    return status.state, status.rc
+
+
+def clean(host: Host, unit: Unit) -> None:
+    """Remove the files of a command."""
+    argv = ["sh", "-c", script(__file__, "detached_clean.sh"), "sh", unit.directory]
+    done = host.run(argv, timeout_s=ASK_S, repeatable=True)
+    if done.rc == _RUNNING:
+        raise Refused(
+            f"{host.name}: the command in {unit.directory} is running", remedy="wait for the command, or stop it"
+        )
+    check_result(host, done)

@@ -1,0 +1,31 @@
+. ./transport/detached_alive.sh
+dir=$1 out=$2 err=$3 most=$4 wait_s=$5
+# Print one line with the state, the exit status, and how many new bytes of stdout and stderr follow. Wait up to $wait_s
+# seconds for a change, measured by the clock, because one check can take a second on a busy host. Everything goes to
+# one stream, because sudo may print to the other. Source: proc(5), `uptime`.
+seconds() { read -r uptime_s _ < /proc/uptime; uptime_s=${uptime_s%.*}; }
+seconds
+end=$((uptime_s + wait_s))
+sizes() {
+  # shellcheck disable=SC2046
+  set -- $(stat -c %s "$dir/stdout" "$dir/stderr" 2> /dev/null)
+  [ "$#" = 2 ] || set -- 0 0
+  out_bytes=$(($1 - out)) err_bytes=$(($2 - err))
+}
+while :; do
+  if [ ! -e "$dir/started" ]; then echo absent - 0 0; exit 0; fi
+  # Check `alive` before `rc`, or a command that exits in between would seem to have vanished.
+  state="vanished -"; if alive "$dir"; then state="running -"; fi
+  if [ -e "$dir/rc" ]; then state="ended $(cat "$dir/rc")"; fi
+  if [ -e "$dir/rc" ] && [ -e "$dir/timed_out" ]; then state="late -"; fi
+  sizes
+  [ "$state" = "running -" ] && [ "$out_bytes" -le 0 ] && [ "$err_bytes" -le 0 ] || break
+  seconds
+  [ "$uptime_s" -lt "$end" ] || break
+  sleep 0.1
+done
+[ "$out_bytes" -le "$most" ] || out_bytes=$most
+[ "$err_bytes" -le "$most" ] || err_bytes=$most
+echo "$state $out_bytes $err_bytes"
+tail -c "+$((out + 1))" "$dir/stdout" 2> /dev/null | head -c "$out_bytes"
+tail -c "+$((err + 1))" "$dir/stderr" 2> /dev/null | head -c "$err_bytes"

@@ -1,0 +1,170 @@
+"""The user's private keys, from an SSH agent and from files."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import copy
+import os
+import socket
+import threading
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import paramiko
+import paramiko.agent
+
+from orchestrator.errors import HostAuthFailed
+from orchestrator.transport.config import Hop
+from orchestrator.transport.known_hosts import HostKey
+from orchestrator.transport.secrets import Secrets
+
+AGENT_S = 5.0
+#: Timeout of an agent's signature: the user may have to touch a security key, or to confirm.
+AGENT_SIGN_S = 60.0
+
+
+class Keyring:
+    """Loads keys, and each file once. Thread-safe. `secrets` has the passphrases and one-time codes."""
+
+    def __init__(self, secrets: Secrets) -> None:
+        self.secrets = secrets
+        self._loaded: dict[Path, Any] = {}
+        self._mutex = threading.Lock()
+
+    def keys_for(self, hop: Hop) -> Generator[tuple[str, Any]]:
+        """Yield the keys for a host in OpenSSH's order, each with its name. An unusable key yields an error instead.
+
+        The agent's keys come first, and among them those that are also in files. Then come files without a passphrase,
+        and last files with one, to ask for few passphrases. Certificates come before their key.
+        """
+        # Source: ssh_config(5), IdentitiesOnly, IdentityFile and CertificateFile; sshconnect2.c, `pubkey_prepare`.
+        default_certificates = [path.with_name(f"{path.name.removesuffix('.pub')}-cert.pub") for path in hop.key_files]
+        certificates = [blob for path in hop.certificate_files or default_certificates if (blob := _read_public(path))]
+        in_files = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
+        offered: set[bytes] = set()
+        with _agent_keys(hop.agent) as keys:
+            for key in sorted(keys, key=lambda key: key.blob not in in_files):
+                if key.blob in in_files or not hop.identities_only:
+                    name = f"{HostKey(key.get_name(), key.blob)} of the agent"
+                    yield from _with_certificates(name, key, key.blob, certificates, offered)
+        exists = os.path.exists  # raises nothing, unlike Path.exists
+        # Lazy, so that no passphrase is requested for a copy of a key that was offered in the meantime.
+        files: Iterable[Path] = (path for path in hop.key_files if exists(path) and _public_half(path) not in offered)
+        locked: list[Path] = []
+        for load in (self._load, self._unlock):
+            for path in files:
+                try:
+                    key = load(path)
+                except HostAuthFailed as err:
+                    yield str(path), err
+                    continue
+                if key is None:
+                    locked.append(path)
+                else:
+                    yield from _with_certificates(str(path), copy.copy(key), key.asbytes(), certificates, offered)
+            files = locked
+
+    def _load(self, path: Path, passphrase: bytes = b"") -> Any | None:
+        """Return the key in a file; None if the passphrase is missing or wrong."""
+        # Source: cryptography raises TypeError for a key with a passphrase, ValueError for a wrong passphrase.
+        with self._mutex:
+            if path in self._loaded:
+                return self._loaded[path]
+        try:
+            key = paramiko.PKey.from_path(path, passphrase or None)  # type: ignore[arg-type,unused-ignore]
+        except TypeError:
+            return None
+        except Exception as err:  # the library raises whatever its parsers do
+            if passphrase:
+                return None
+            why = str(err).partition(". ")[0][:256] or type(err).__name__
+            raise HostAuthFailed(
+                f"{path} is not a usable private key: {why}",
+                remedy=f"check the key with `ssh-keygen -yf {path}`, or remove it from ~/.ssh/config",
+            ) from err
+        with self._mutex:
+            return self._loaded.setdefault(path, key)
+
+    def _unlock(self, path: Path) -> Any:
+        """Return the key in a file with a passphrase."""
+        prompt = f"passphrase for {path}"
+        while (passphrase := self.secrets.secret(prompt)) is not None:
+            if (key := self._load(path, passphrase.encode())) is not None:
+                return key
+            if not self.secrets.reject(prompt, passphrase):
+                raise HostAuthFailed(f"wrong passphrase for {path}", remedy="try again with the correct passphrase")
+        raise HostAuthFailed(
+            f"{path} needs a passphrase, and there is no terminal to ask for it",
+            remedy=f"run this command in a terminal, or first run: ssh-add {path}",
+        )
+
+
+def _with_certificates(
+    name: str, key: Any, blob: bytes, certificates: Sequence[paramiko.PublicBlob], offered: set[bytes]
+) -> Iterator[tuple[str, Any]]:
+    """Yield a key with each of its certificates, then alone, without those that were `offered` before."""
+    for certificate in certificates:
+        if _certifies(certificate, blob) and certificate.key_blob not in offered:
+            offered.add(certificate.key_blob)
+            key.public_blob = certificate
+            yield f"{name} with its certificate", key
+    if blob not in offered:
+        offered.add(blob)
+        # Source: paramiko 5.1 `AgentKey.asbytes` loses the certificate that an agent's RSA key can be.
+        key.public_blob = paramiko.PublicBlob.from_message(paramiko.Message(blob))
+        yield name, key
+
+
+def _certifies(certificate: paramiko.PublicBlob, blob: bytes) -> bool:
+    # Source: PROTOCOL.certkeys: a certificate has its type, a nonce, and then the key without the key's type.
+    theirs, ours = paramiko.Message(certificate.key_blob), paramiko.Message(blob)
+    if theirs.get_text() == ours.get_text():
+        return False
+    theirs.get_binary()
+    return bool(theirs.get_remainder().startswith(ours.get_remainder()))
+
+
+def _public_half(path: Path) -> bytes:
+    """Return the public half of a key file, which may be one itself; b"" if it is not readable."""
+    # Source: sshkey.c, `sshkey_parse_private2_pubkey`: OpenSSH's own format has it in plain text, even with a
+    # passphrase.
+    for file in (path, path.with_name(f"{path.name}.pub")):
+        if public := _read_public(file):
+            return bytes(public.key_blob)
+    with contextlib.suppress(OSError, ValueError, IndexError):
+        content = paramiko.Message(base64.b64decode(path.read_text().split("-----")[2]))
+        if content.get_bytes(15) == b"openssh-key-v1\0":
+            for _ in range(3):  # cipher, key derivation function and its options
+                content.get_binary()
+            return bytes(content.get_binary()) if content.get_int() == 1 else b""
+    return b""
+
+
+def _read_public(path: Path) -> paramiko.PublicBlob | None:
+    """Return the public key or certificate in a file, or None."""
+    with contextlib.suppress(Exception):  # the library raises whatever its parser does
+        return paramiko.PublicBlob.from_string(path.read_text())
+    return None
+
+
+@contextlib.contextmanager
+def _agent_keys(path: str) -> Iterator[tuple[Any, ...]]:
+    """Yield the keys of the agent at `path`, for use in the block. Without an agent there are none."""
+    # Each caller gets its own connection, because paramiko's connection is not thread-safe.
+    if not path:
+        yield ()
+        return
+    agent = paramiko.agent.AgentSSH()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+        connection.settimeout(AGENT_S)
+        keys: tuple[Any, ...] = ()
+        with contextlib.suppress(OSError, paramiko.SSHException):
+            connection.connect(path)
+            # Source: paramiko 5.1 has no public way to give an agent a socket. `Agent` reads only $SSH_AUTH_SOCK, which
+            # all threads and child processes share, while IdentityAgent is for one host. It sets no timeout either.
+            agent._connect(connection)  # noqa: SLF001
+            keys = agent.get_keys()
+            connection.settimeout(AGENT_SIGN_S)
+        yield keys

@@ -1,0 +1,71 @@
+"""This machine as a host: when a node is the machine that this program runs on, no SSH is needed."""
+
+from __future__ import annotations
+
+import getpass
+import ipaddress
+import os
+import platform
+import socket
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from orchestrator.kube.model import Node
+from orchestrator.transport.process import ProcessTransport
+
+#: Variables that a login has, too. Proxies are added.
+_LOGIN_VARIABLES = frozenset({"HOME", "USER", "LOGNAME", "SHELL", "LANG", "TZ"})
+#: Source: login.defs(5), ENV_SUPATH.
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class LocalTransport(ProcessTransport):
+    """Runs commands on this machine."""
+
+    def __init__(self, env: Mapping[str, str] | None = None) -> None:
+        super().__init__("this machine", env)
+
+    @property
+    def user(self) -> str:
+        return "root" if os.geteuid() == 0 else getpass.getuser()
+
+
+def login_transport() -> LocalTransport:
+    """Return a transport with the environment of a login, without this process's KUBECONFIG and credentials."""
+    kept = {k: v for k, v in os.environ.items() if k in _LOGIN_VARIABLES or k.lower().endswith("_proxy")}
+    return LocalTransport({**kept, "PATH": _PATH})
+
+
+def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:
+    """Return whether `node` is this machine: the node has one of its addresses, and its boot ID or its name."""
+    # The kubelet's directory distinguishes the node from a container that shares its network, which needs SSH. After a
+    # reboot, the Node keeps the old boot ID until its kubelet reports.
+    if not (root / "var/lib/kubelet").is_dir() or not any(_is_local(address.address) for address in node.addresses):
+        return False
+    return node.name == platform.node().lower() or shares_kernel(node, root=root)
+
+
+def shares_kernel(node: Node, *, root: Path = Path("/")) -> bool:
+    """Return whether `node` and this process run on the same kernel, even if one of them is in a container."""
+    boot = root / "proc/sys/kernel/random/boot_id"
+    return boot.is_file() and boot.read_text().strip() == node.boot_id
+
+
+def may_work_here(*, root: bool, ssh: bool, attended: bool, has_sudo: Callable[[], bool]) -> bool:
+    """Return whether commands for this machine's node run without SSH: as root, or with sudo."""
+    # sudo works if it needs no password, or if someone can type one (`attended`). With `--ssh`, users other than root
+    # prefer SSH, for example because their key logs in as root.
+    return root or (not ssh and (attended or has_sudo()))
+
+
+def _is_local(address: str) -> bool:
+    """Return whether packets to an address would be sent from the same address. Sends nothing."""
+    # Source: connect(2) on datagram sockets; ip(7). Binding to the address would prove nothing where
+    # net.ipv4.ip_nonlocal_bind is set, as for keepalived.
+    try:
+        family = socket.AF_INET if ipaddress.ip_address(address).version == 4 else socket.AF_INET6
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.connect((address, 9))
+            return ipaddress.ip_address(probe.getsockname()[0]) == ipaddress.ip_address(address)
+    except (ValueError, OSError):  # a name, or no route
+        return False

@@ -1,0 +1,335 @@
+"""A host over any transport: sudo, timeouts, retries and files."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import threading
+import uuid
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Protocol
+
+from orchestrator.engine import retry
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import Completed, Files, Stream, T, check_result, describe_command
+from orchestrator.errors import (
+    CommandTimedOut,
+    HostAuthFailed,
+    HostError,
+    HostFileMissing,
+    HostLacks,
+    HostUnreachable,
+)
+from orchestrator.kube.model import Answer
+from orchestrator.paths import fsync_file
+from orchestrator.shell import script
+from orchestrator.transport import commands
+from orchestrator.transport.commands import Sudo
+from orchestrator.transport.output import CommandOutput
+from orchestrator.transport.secrets import Secrets
+
+CHUNK_BYTES = 1 << 18
+#: Timeout of the commands that find out how to become root.
+SUDO_S = 20.0
+#: Timeout of the command that shows whether the host is up.
+UP_S = 10.0
+#: In the error if something other than an SSH server responds, or one that hangs.
+NO_GREETING = "no SSH banner received"
+#: Attempts to copy a file that keeps changing.
+COPIES = 3
+
+
+class Transport(Protocol):
+    """Carries commands to a host."""
+
+    @property
+    def user(self) -> str:
+        """The user that commands run as."""
+
+    @property
+    def place(self) -> str:
+        """How the host is reached, such as `ssh ADDRESS`."""
+
+    def execute(
+        self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
+    ) -> int:
+        """Run a command, and return its exit status.
+
+        After `deadline_s` seconds the connection counts as broken. If it breaks, the error is HostUnreachable for a
+        `repeatable` command, and HostConnectionLost for any other.
+        """
+
+    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+        """Call `talk` with a connection to a service of the host, without retries."""
+
+    def close(self) -> None:
+        """Close the connection."""
+
+
+#: Called with a host and its boot ID if that is not the expected one. Raises OtherMachine for the wrong host.
+Recognize = Callable[["Machine", str], None]
+#: Returns the environment variables that a command needs on a host.
+Environment = Callable[["Machine", Sequence[str]], Mapping[str, str]]
+
+
+@dataclass(eq=False, repr=False)
+class Machine:
+    """An `engine.host.Host` over a transport. Thread-safe."""
+
+    name: str
+    transport: Transport
+    secrets: Secrets
+    clock: Clock
+    patience_s: float  # how long connections are retried
+    boot_id: str = ""  # identifies the host at the first contact; "" accepts any host
+    recognize: Recognize | None = None  # decides about a host with a different boot ID
+    uses_sudo: bool = True  # otherwise all commands run, and all files are written, as the user who logs in
+    environment: Environment | None = None
+
+    def __post_init__(self) -> None:
+        self._policy = replace(retry.HOST_CONNECT, give_up_s=self.patience_s)
+        self._sudo: Sudo | None = None
+        self._recognized = not self.boot_id
+        self._mutex = threading.Lock()
+
+    def close(self) -> None:
+        self.transport.close()
+
+    def run(
+        self,
+        argv: Sequence[str],
+        *,
+        timeout_s: float,
+        stdin: bytes | Path = b"",
+        sudo: bool = True,
+        repeatable: bool = False,
+        private: bool = False,
+        stdout_to: Path | None = None,
+        on_line: Callable[[str], None] | None = None,
+    ) -> Completed:
+        how = self.sudo() if sudo and self.uses_sudo else Sudo.NONE
+        before = commands.password_lines(self._password()) if how is Sudo.PASSWORD else b""
+        mark = uuid.uuid4().hex
+        command = commands.with_environment(argv, self.environment(self, argv) if self.environment else {})
+
+        def attempt() -> Completed:
+            began = self.clock.now()
+            boot_id = "" if self._recognized else self.boot_id
+            words = commands.with_marks(command, timeout_s=timeout_s, mark=mark, sudo=how, boot_id=boot_id)
+            with CommandOutput(stdout_to, on_line, marks=commands.marks(mark)) as output:
+                rc = self.transport.execute(
+                    words,
+                    stdin=_pieces(before, stdin),
+                    output=output,
+                    deadline_s=timeout_s + commands.KILL_AFTER_S + commands.GRACE_S,
+                    repeatable=repeatable,
+                )
+            if (other := commands.find_other_boot(output.noise, mark)) is not None:
+                if self.recognize:  # raises OtherMachine unless it is the right host after a reboot
+                    self.recognize(replace(self, boot_id=""), other)
+                self._recognized = True
+                return attempt()
+            if not output.began:
+                raise self._not_started(output.noise, rc, how)
+            self._recognized = True
+            return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began)
+
+        done = retry.call(self._policy, attempt, clock=self.clock)
+        if commands.timed_out(done.rc, done.took_s, timeout_s):
+            raise CommandTimedOut(
+                f"{self.name}: {describe_command(argv)} timed out after {timeout_s:g}s and was killed",
+                remedy=f"check on {self.name} what the command is waiting for, then try again",
+            )
+        return done
+
+    def ask_whether_up(self) -> Answer:
+        """Run an empty command, without retries. A refused connection also proves that the machine is up."""
+        once = replace(self, patience_s=0.0)
+        try:
+            once.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
+        except HostError as err:
+            refused = isinstance(err.__cause__, ConnectionError | EOFError) or NO_GREETING in str(err)
+            return Answer(alive=refused or not isinstance(err, HostUnreachable), text=str(err))
+        return Answer(alive=True, text=f"{self.name} is up and runs commands")
+
+    def _not_started(self, message: str, rc: int, how: Sudo) -> HostError:
+        """Return the error for a command that the login shell or sudo did not start."""
+        last = message.splitlines()[-1][:256] if message else f"exit status {rc}"
+        if how is not Sudo.NONE and "sudo" in last:
+            return self._sudo_refuses(message)
+        return HostLacks(
+            f"{self.name}: {self._user} can log in, but cannot run commands: {last}",
+            remedy=f"log in as another user, or check the login shell on {self.name}: `getent passwd {self._user}`",
+        )
+
+    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+        if not self._recognized:
+            self.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
+
+        attempt = partial(self.transport.converse, service, talk, silence_s=silence_s)
+
+        return retry.call(self._policy, attempt, clock=self.clock)
+
+    def with_sftp(self, talk: Callable[[Files], T], *, silence_s: float) -> T:
+        from orchestrator.transport.sftp import SftpFiles  # noqa: PLC0415  slow to import
+
+        return self.converse("sftp", lambda stream: talk(SftpFiles(stream, self.name)), silence_s=silence_s)
+
+    def read(self, path: str, *, timeout_s: float) -> bytes:
+        return self._read(commands.read_file(path), path, timeout_s).stdout
+
+    def write(self, path: str, data: bytes, *, mode: int, owner: str, timeout_s: float) -> None:
+        self._write(data, path, hashlib.sha256(data).hexdigest(), mode, owner, timeout_s)
+
+    def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:
+        digest = hashlib.sha256()
+        for chunk in _pieces(b"", local):
+            digest.update(chunk)
+        sha256 = digest.hexdigest()
+        self._write(local, path, sha256, mode, owner, timeout_s)
+        return sha256
+
+    def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
+        part = local.with_name(f".{local.name}.part")
+        try:
+            for _ in range(COPIES):
+                sha256 = self._copy(path, part, timeout_s, with_hash=compared)
+                with part.open("rb") as copy:
+                    if not compared or hashlib.file_digest(copy, "sha256").hexdigest() == sha256:
+                        fsync_file(copy.fileno())
+                        part.replace(local)
+                        return sha256
+        finally:
+            part.unlink(missing_ok=True)
+        raise HostError(
+            f"{self.name}: {path} changed during each of {COPIES} copies",
+            remedy="stop the program that writes to the file, or copy a snapshot of the file",
+        )
+
+    def _copy(self, path: str, part: Path, timeout_s: float, *, with_hash: bool) -> str:
+        """Copy a file to `part`, and return its SHA-256 on the host, or "". Hashing at the same time saves a third."""
+        with ThreadPoolExecutor(1, "digest") as pool:
+            digest = pool.submit(self._read, commands.hash_file(path), path, timeout_s) if with_hash else None
+            self._read(commands.read_file(path), path, timeout_s, stdout_to=part)
+        return digest.result().text.partition(" ")[0] if digest else ""
+
+    def _read(self, argv: Sequence[str], path: str, timeout_s: float, stdout_to: Path | None = None) -> Completed:
+        done = self.run(argv, timeout_s=timeout_s, repeatable=True, stdout_to=stdout_to)
+        if done.rc == commands.MISSING:
+            raise HostFileMissing(f"{self.name}: {path} does not exist", remedy=f"on {self.name}: ls -l {path}")
+        return check_result(self, done)
+
+    def _write(self, source: bytes | Path, path: str, sha256: str, mode: int, owner: str, timeout_s: float) -> None:
+        argv = commands.write_file(path, mode=mode, owner=owner, sha256=sha256)
+        done = self.run(argv, stdin=source, timeout_s=timeout_s, repeatable=True)
+        if done.rc:
+            reasons = {commands.IS_DIRECTORY: "it is a directory", commands.DAMAGED: "it was corrupted in transit"}
+            reason = reasons.get(done.rc) or done.stderr[-256:].decode(errors="replace").strip()
+            raise HostError(
+                f"{self.name}: cannot write {path}: {reason}",
+                remedy=f"check the directory, its permissions and its free space on {self.name}, then try again",
+            )
+
+    def sudo(self) -> Sudo:
+        """Return how commands become root. The host is asked once."""
+        if self.transport.user == "root":
+            return Sudo.NONE
+        with self._mutex:
+            if self._sudo is None:
+                self._sudo = self._find_sudo()
+            return self._sudo
+
+    def has_sudo(self) -> bool:
+        try:
+            self.sudo()
+        except HostAuthFailed:
+            return False
+        return True
+
+    def _find_sudo(self) -> Sudo:
+        argv = ["sh", "-c", script(__file__, "find_sudo.sh")]
+        match self.run(argv, timeout_s=SUDO_S, sudo=False, repeatable=True).text:
+            case "root":
+                return Sudo.NONE
+            case "free":
+                return Sudo.FREE
+            case "password":
+                self._check_password()
+                return Sudo.PASSWORD
+            case "tty":
+                raise HostAuthFailed(
+                    f"{self.name}: sudo requires a terminal for {self._user} (`requiretty`), but commands have none",
+                    remedy=f"add `Defaults:{self._user} !requiretty` with `visudo` on {self.name}, or log in as root",
+                )
+        raise HostAuthFailed(
+            f"{self.name}: {self._user} is not root, and sudo is not installed",
+            remedy="log in as root, or install sudo and allow it for the user",
+        )
+
+    def _check_password(self) -> None:
+        """Test the password with an empty command. sudo reads up to three lines, which could be real input."""
+        argv = ("sudo", "-k", "-S", "-p", "", "--", "sh", "-c", ":")
+        while True:
+            prompt = self._sudo_prompt
+            with self.secrets.checking(prompt), CommandOutput() as output:
+                password = self._password()
+                stdin = iter([f"{password}\n".encode()])
+                rc = self.transport.execute(argv, stdin=stdin, output=output, deadline_s=SUDO_S, repeatable=True)
+                if not rc:
+                    self.secrets.accept(prompt)
+                    return
+            if self.secrets.reject(prompt, password):
+                continue
+            if prompt == self._own_sudo_prompt or not self.secrets.accepted(prompt):
+                raise self._sudo_refuses(output.stderr.decode(errors="replace"))
+            self.secrets.secret(self._own_sudo_prompt)
+
+    def _sudo_refuses(self, message: str) -> HostAuthFailed:
+        """Return the error for a message of sudo. The login shell may have printed something before."""
+        lines = [line for line in message.splitlines() if line.strip()] or ["no message"]
+        why = next((line for line in reversed(lines) if "sudo" in line), lines[-1])
+        return HostAuthFailed(
+            f"{self.name}: sudo failed for {self._user}: {why[:256]}",
+            remedy=f"check the password, and `sudo -l` on {self.name}",
+        )
+
+    @property
+    def _user(self) -> str:
+        return self.transport.user or "this user"
+
+    @property
+    def _own_sudo_prompt(self) -> str:
+        return f"sudo password for {self._user} on {self.name}"
+
+    @property
+    def _sudo_prompt(self) -> str:
+        """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
+        return self._own_sudo_prompt if self.secrets.asked(self._own_sudo_prompt) else f"sudo password for {self._user}"
+
+    def _password(self) -> str:
+        if password := self.secrets.secret(self._sudo_prompt):
+            return password
+        raise HostAuthFailed(
+            f"{self.name}: sudo needs a password for {self._user}, and there is no terminal to ask for it",
+            remedy=f"run this command in a terminal, or give {self._user} passwordless sudo",
+        )
+
+
+def _pieces(before: bytes, stdin: bytes | Path) -> Iterator[bytes]:
+    if before:
+        yield before
+    if isinstance(stdin, bytes):
+        for start in range(0, len(stdin), CHUNK_BYTES):
+            yield stdin[start : start + CHUNK_BYTES]
+        return
+    # Source: fd(4) of macOS: opening /dev/fd/N duplicates the descriptor, so all readers of a decrypted snapshot would
+    # share one file offset. `pread` does not use it.
+    with stdin.open("rb", buffering=0) as source:
+        offset = 0
+        while chunk := os.pread(source.fileno(), CHUNK_BYTES, offset):
+            offset += len(chunk)
+            yield chunk

@@ -1,0 +1,73 @@
+"""The hosts of one process. Each is connected once."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass
+from typing import Self
+
+from orchestrator.engine.clock import Clock
+from orchestrator.transport.config import Route, SshConfig
+from orchestrator.transport.keyring import Keyring
+from orchestrator.transport.local import login_transport
+from orchestrator.transport.locate import LocalLocation, Location, SshLocation
+from orchestrator.transport.machine import Environment, Machine, Recognize, Transport
+from orchestrator.transport.process import ContainerTransport
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.ssh import ConnectionPool, SshTransport
+
+
+@dataclass(eq=False, repr=False)
+class HostPool:
+    """Returns hosts by their location. A context manager that closes all connections. Thread-safe."""
+
+    config: SshConfig
+    secrets: Secrets
+    clock: Clock
+    patience_s: float
+    recognize: Recognize | None = None  # decides about hosts whose boot ID differs from their Node's
+    environment: Environment | None = None
+
+    def __post_init__(self) -> None:
+        self.connections = ConnectionPool(Keyring(self.secrets))
+        self._hosts: dict[Location, Machine] = {}
+        self._mutex = threading.Lock()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        with self._mutex:
+            for host in self._hosts.values():
+                host.close()
+            self._hosts.clear()
+        self.connections.close()
+
+    def host(self, location: Location) -> Machine:
+        """Return the host at a location, without connecting to it."""
+        with self._mutex:
+            if location in self._hosts:
+                return self._hosts[location]
+        name, transport = self._transport(location)  # runs `ssh -G`, so not under the lock
+        host = Machine(
+            name,
+            transport,
+            self.secrets,
+            self.clock,
+            self.patience_s,
+            location.boot_id,
+            self.recognize,
+            environment=self.environment,
+        )
+        with self._mutex:
+            return self._hosts.setdefault(location, host)
+
+    def route(self, location: SshLocation) -> Route:
+        return self.config.route(location.alias, location.address, location.user, location.port, others=location.others)
+
+    def _transport(self, location: Location) -> tuple[str, Transport]:
+        if isinstance(location, SshLocation):
+            return location.alias, SshTransport(self.route(location), self.connections)
+        if isinstance(location, LocalLocation):
+            return location.node, login_transport()
+        return location.container, ContainerTransport(location.container, location.engine)

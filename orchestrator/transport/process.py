@@ -1,0 +1,197 @@
+"""Run commands as processes of this machine, for this machine's own node and for containers."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import selectors
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import IO, Any
+
+from orchestrator.child_process import ChildProcess
+from orchestrator.engine.host import Stream, T
+from orchestrator.errors import HostConnectionLost, HostError, HostLacks, HostUnreachable
+from orchestrator.transport.output import CommandOutput
+
+READ_BYTES = 1 << 16
+#: A background process can keep the output open after its command exits. Stop reading after this long without output.
+QUIET_S = 0.5
+_CHECK_S = 0.2
+#: Errors of container runtimes that a retry does not solve.
+_PERMANENT = ("no such file or directory", "permission denied")
+_SOCKET = re.compile(r"unix://(/[^\s;,]*[^\s;,.:])")
+
+
+def connection_lost(name: str, why: str, *, repeatable: bool) -> HostError:
+    """Return the error for a command whose result is unknown."""
+    if repeatable:
+        return HostUnreachable(
+            f"{name}: the connection was lost: {why}", remedy=f"check that {name} is up, and check the network"
+        )
+    return HostConnectionLost(
+        f"{name}: the connection was lost while a command was running: {why}",
+        remedy=f"before you try again, check on {name} whether the command is still running or took effect",
+    )
+
+
+class ProcessTransport:
+    """A `machine.Transport` that starts a process for each command. `env` replaces the environment."""
+
+    def __init__(self, name: str, env: Mapping[str, str] | None = None) -> None:
+        self._name = name
+        self._env = env
+
+    def execute(
+        self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
+    ) -> int:
+        try:
+            process: ChildProcess[bytes] = ChildProcess(
+                argv,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                bufsize=0,
+                start_new_session=True,
+                env=self._env,
+            )
+        except OSError as err:
+            raise HostUnreachable(
+                f"{self._name}: cannot start {argv[0]}: {err.strerror}",
+                remedy=f"install {argv[0]}, or add its directory to PATH",
+            ) from err
+        with process:
+            try:
+                _Pump(process, stdin, output, time.monotonic() + deadline_s).run()
+            except TimeoutError as err:
+                why = f"the command did not exit within {deadline_s:.0f}s"
+                raise connection_lost(self._name, why, repeatable=repeatable) from err
+            finally:
+                if process.poll() is None:
+                    with contextlib.suppress(
+                        ProcessLookupError, PermissionError
+                    ):  # exited, or owned by root through sudo
+                        os.killpg(process.pid, signal.SIGKILL)
+            return process.returncode if process.returncode >= 0 else 128 - process.returncode
+
+    def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+        raise HostLacks(f"{self._name}: {service} needs SSH, but this host is not reached over SSH", remedy="use SSH")
+
+    @property
+    def place(self) -> str:
+        return self._name
+
+    def close(self) -> None:
+        """Do nothing: there is no connection."""
+
+
+class ContainerTransport(ProcessTransport):
+    """Runs commands with `docker exec`. `engine` can also be podman or nerdctl."""
+
+    user = "root"
+
+    @property
+    def place(self) -> str:
+        return f"{self._engine} exec {self._name}"
+
+    def __init__(self, container: str, engine: str = "docker", env: Mapping[str, str] | None = None) -> None:
+        super().__init__(container, env)
+        self._engine = engine
+
+    def execute(
+        self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
+    ) -> int:
+        if shutil.which(self._engine, path=(os.environ if self._env is None else self._env).get("PATH")) is None:
+            raise self._error(f"{self._engine} is not installed on this machine", permanent=True)
+        words = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
+        rc = super().execute(words, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
+        if not output.began:
+            raise self._error(output.noise or f"exit status {rc}")
+        return rc
+
+    def _error(self, message: str, *, permanent: bool = False) -> HostError:
+        """Return the error for a command that the container runtime did not start."""
+        socket = _SOCKET.search(message)
+        permanent |= socket is not None and not Path(socket[1]).exists()
+        permanent |= any(words in message.lower() for words in _PERMANENT)
+        remedy = f"{self._engine} ps --all --filter name={self._name}"
+        if permanent or "connect" in message.lower():
+            remedy = f"set DOCKER_HOST to the daemon of this container (check with `{self._engine} ps`), or pass --ssh"
+        kind = HostLacks if permanent else HostUnreachable
+        return kind(f"container {self._name}: {message.splitlines()[-1][:256]}", remedy=remedy)
+
+
+class _Pump:
+    """Moves a process's input and output in one thread, until the process has exited and its output is quiet."""
+
+    def __init__(
+        self,
+        process: ChildProcess[bytes],
+        stdin: Iterator[bytes],
+        output: CommandOutput,
+        deadline: float,
+        quiet_s: float = QUIET_S,
+    ) -> None:
+        self._process = process
+        self._quiet_s = quiet_s
+        self._stdin = stdin
+        self._rest = b""
+        self._deadline = deadline
+        self._readers: dict[IO[bytes], Callable[[bytes], None]] = {}
+        self._selector = selectors.DefaultSelector()
+        for stream, reader in ((process.stdout, output.out), (process.stderr, output.err)):
+            assert stream is not None  # noqa: S101  it is a pipe
+            self._readers[stream] = reader
+            self._selector.register(stream, selectors.EVENT_READ)
+        assert process.stdin is not None  # noqa: S101
+        os.set_blocking(process.stdin.fileno(), False)
+        self._selector.register(process.stdin, selectors.EVENT_WRITE)
+
+    def run(self) -> None:
+        """Move all bytes. Raise TimeoutError at the deadline."""
+        with self._selector:
+            last_output = time.monotonic()
+            while self._readers:
+                now = time.monotonic()
+                if now >= self._deadline:
+                    raise TimeoutError
+                ended = self._process.poll() is not None  # its last output is in the pipe already, and read next
+                events = self._selector.select(min(_CHECK_S, self._deadline - now))
+                if any([self._move(key.fileobj) for key, _ in events]):  # noqa: C419  move all of them
+                    last_output = time.monotonic()
+                elif ended and time.monotonic() - last_output >= self._quiet_s:
+                    break
+        try:
+            self._process.wait(max(0.1, self._deadline - time.monotonic()))
+        except subprocess.TimeoutExpired as err:
+            raise TimeoutError from err
+
+    def _move(self, stream: Any) -> bool:
+        """Move some bytes of a stream. Return whether there was output."""
+        if stream not in self._readers:
+            self._feed(stream)
+            return False
+        if chunk := os.read(stream.fileno(), READ_BYTES):
+            self._readers[stream](chunk)
+        else:
+            self._selector.unregister(stream)
+            del self._readers[stream]
+        return True
+
+    def _feed(self, stream: Any) -> None:
+        try:
+            self._rest = self._rest or next(self._stdin, b"")
+            if self._rest:
+                self._rest = self._rest[os.write(stream.fileno(), self._rest) :]
+                return
+        except BlockingIOError:
+            return
+        except BrokenPipeError:
+            pass  # the command does not read all of its input
+        self._selector.unregister(stream)
+        stream.close()

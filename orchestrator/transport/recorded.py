@@ -1,0 +1,121 @@
+"""A host that records a run's commands: the output in files, a summary in the journal and as events."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import IO, Unpack
+
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.host import Completed, Files, Host, RunOptions, T, format_command
+from orchestrator.transport.output import private_file
+
+#: Longer arguments are truncated in events and in the journal. The log file has them in full.
+ARGUMENT = 200
+#: The directory of the files, in the run's directory.
+FOLDER = "hosts"
+
+
+@dataclass(eq=False, repr=False)
+class RecordingHost:
+    """Passes everything to `host` and records it, except for file contents and the output of `private` commands."""
+
+    host: Host
+    directory: Path  # the run's
+    emit: Callable[..., None]  # reports events, as in `runner.StepContext`
+    clock: Clock
+    note: Callable[..., None] = lambda **_: None  # writes to the run's journal
+
+    def __post_init__(self) -> None:
+        self.name = self.host.name
+        self._directory = self.directory / FOLDER / re.sub(r"[^A-Za-z0-9_.-]", "_", self.name)
+        self._numbers = itertools.count(1)
+        self._mutex = threading.Lock()
+
+    def close(self) -> None:
+        self.host.close()
+
+    def run(self, argv: Sequence[str], **options: Unpack[RunOptions]) -> Completed:
+        def work(on_line: Callable[[str], None] | None) -> Completed:
+            options["on_line"] = on_line
+            return self.host.run(argv, **options)
+
+        return self.recording(argv, work, private=options.get("private", False), on_line=options.get("on_line"))
+
+    def recording(
+        self,
+        argv: Sequence[str],
+        work: Callable[[Callable[[str], None] | None], Completed],
+        *,
+        private: bool = False,
+        on_line: Callable[[str], None] | None = None,
+    ) -> Completed:
+        """Record a command that `work` runs. `work` gets the function to call with each line of output."""
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with self._mutex:
+            path = next(p for n in self._numbers if not (p := self._directory / f"{n:04d}.log").exists())
+            file = private_file(path)
+        with file:
+            file.write(f"$ {format_command(argv, 1 << 20)}\n".encode())
+
+            def write_line(line: str) -> None:
+                if not private:
+                    file.write(line.encode() + b"\n")
+                if on_line:
+                    on_line(line)
+
+            began = self.clock.now()
+            try:
+                done = work(write_line if on_line or not private else None)
+            except Exception as err:
+                self._record(argv, file, path, None, self.clock.now() - began, f"{type(err).__name__}: {err}")
+                err.add_note(f"full output: {path}")
+                raise
+            self._record(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
+            return replace(done, log=str(path))
+
+    def _record(
+        self, argv: Sequence[str], file: IO[bytes], path: Path, rc: int | None, took_s: float, end: str
+    ) -> None:
+        took_s = round(took_s, 3)
+        file.write(f"# {end} after {took_s} s\n".encode())
+        words = [word if len(word) <= ARGUMENT else f"{word[: ARGUMENT - 1]}…" for word in argv]
+        output = str(path.relative_to(self.directory))
+        self.emit("host.command", level="debug", host=self.name, argv=words, rc=rc, took_s=took_s, output=output)
+        self.note(host=self.name, argv=words, rc=rc, took_s=took_s, output=output)
+
+    def read(self, path: str, *, timeout_s: float) -> bytes:
+        began = self.clock.now()
+        data = self.host.read(path, timeout_s=timeout_s)
+        self._record_file("read", path, len(data), began)
+        return data
+
+    def write(self, path: str, data: bytes, *, mode: int, owner: str, timeout_s: float) -> None:
+        began = self.clock.now()
+        self.host.write(path, data, mode=mode, owner=owner, timeout_s=timeout_s)
+        self._record_file("write", path, len(data), began)
+
+    def fetch(self, path: str, local: Path, *, timeout_s: float, compared: bool = True) -> str:
+        began = self.clock.now()
+        sha256 = self.host.fetch(path, local, timeout_s=timeout_s, compared=compared)
+        self._record_file("fetch", path, local.stat().st_size, began)
+        return sha256
+
+    def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:
+        began = self.clock.now()
+        sha256 = self.host.send(local, path, mode=mode, owner=owner, timeout_s=timeout_s)
+        self._record_file("send", path, local.stat().st_size, began)
+        return sha256
+
+    def with_sftp(self, talk: Callable[[Files], T], *, silence_s: float) -> T:
+        return self.host.with_sftp(talk, silence_s=silence_s)
+
+    def _record_file(self, what: str, path: str, size_bytes: int, began: float) -> None:
+        took_s = round(self.clock.now() - began, 3)
+        name = self.name
+        self.emit("host.file", level="debug", host=name, what=what, path=path, size_bytes=size_bytes, took_s=took_s)
+        self.note(host=name, what=what, path=path, size_bytes=size_bytes, took_s=took_s)

@@ -1,0 +1,191 @@
+"""One channel of an SSH connection: a command with its input and output, or a service such as SFTP."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import paramiko
+
+from orchestrator.errors import HostError
+from orchestrator.transport.output import CommandOutput
+from orchestrator.transport.process import QUIET_S, READ_BYTES
+
+#: What paramiko raises if a connection breaks.
+BROKEN = (paramiko.SSHException, EOFError, OSError)
+_CHECK_S = 0.25
+_CLOSE = bytes([97])  # Source: RFC 4254, 9: SSH_MSG_CHANNEL_CLOSE
+
+
+class RequestRefused(paramiko.SSHException):  # type: ignore[misc]
+    """The server does not start the command or the service."""
+
+
+@contextlib.contextmanager
+def _request(channel: paramiko.Channel, timed_out: Callable[[], bool]) -> Iterator[None]:
+    """Raise RequestRefused if the server refuses what the block asks for."""
+    # Source: paramiko 5.1 `Channel._request_failed`: closes a refused channel with an EOF; `_unlink`, for a broken
+    # connection, sends none. Both raise the same error.
+    try:
+        yield
+    except paramiko.SSHException as err:
+        if channel.eof_sent and not timed_out():
+            raise RequestRefused("the server refused the request") from err
+        raise
+
+
+class _SilentAfterClose:
+    """The connection as one channel sees it: what the channel sends after its CLOSE is dropped."""
+
+    def __init__(self, transport: paramiko.Transport) -> None:
+        self._transport = transport
+        self._sending = threading.Lock()
+        self._closed = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def _send_user_message(self, message: paramiko.Message) -> None:
+        with self._sending:
+            if not self._closed:
+                self._closed = message.asbytes().startswith(_CLOSE)
+                self._transport._send_user_message(message)  # noqa: SLF001
+
+
+def silent_after_close(channel: paramiko.Channel) -> paramiko.Channel:
+    """Make sure that a channel's CLOSE is its last message, and return the channel."""
+    # Source: paramiko 5.1 `Channel.shutdown` and `Channel._send` send outside the channel's lock, so the answer to the
+    # server's CLOSE can overtake them. OpenSSH then ends the whole connection, with every other command on it ("ieof
+    # packet referred to nonexistent channel"). paramiko has no documented way to order the two.
+    channel.transport = _SilentAfterClose(channel.transport)
+    return channel
+
+
+def close_channel(channel: paramiko.Channel) -> None:
+    """Close a channel, without an error if its connection is broken."""
+    with contextlib.suppress(*BROKEN):
+        channel.close()
+
+
+def open_service(channel: paramiko.Channel, service: str, silence_s: float) -> None:
+    """Connect a channel to a subsystem of the server. Source: RFC 4254, 6.5.
+
+    Raises:
+        RequestRefused: The server does not have the subsystem.
+        TimeoutError: The server does not respond.
+        paramiko.SSHException, EOFError, OSError: The connection broke.
+    """
+    deadline = time.monotonic() + silence_s
+    timer = threading.Timer(silence_s, close_channel, [channel])  # paramiko waits for the answer without a limit
+    timer.daemon = True
+    timer.start()
+    try:
+        with _request(channel, lambda: time.monotonic() >= deadline):
+            channel.invoke_subsystem(service)
+    except paramiko.SSHException as err:
+        if time.monotonic() >= deadline:
+            raise TimeoutError from err
+        raise
+    finally:
+        timer.cancel()
+
+
+class ChannelStream:
+    """A channel as `engine.host.Stream`. `lost` makes the error for a broken connection."""
+
+    def __init__(self, channel: paramiko.Channel, lost: Callable[[BaseException], HostError]) -> None:
+        self._channel = channel
+        self._lost = lost
+
+    def send(self, content: bytes) -> None:
+        try:
+            self._channel.sendall(content)
+        except BROKEN as err:
+            raise self._lost(err) from err
+
+    def receive(self, most_bytes: int) -> bytes:
+        """Return the next bytes; b"" only if the server ended the stream, not if the connection broke."""
+        try:
+            if (chunk := self._channel.recv(most_bytes)) or self._channel.eof_received:
+                return bytes(chunk)
+        except BROKEN as err:
+            raise self._lost(err) from err
+        raise self._lost(EOFError())
+
+
+@dataclass(eq=False, repr=False)
+class Exchange:
+    """Runs one command on a channel. Two threads send its input and receive its stderr."""
+
+    channel: paramiko.Channel
+    stdin: Iterator[bytes]
+    output: CommandOutput
+    deadline: float
+    quiet_s: float = QUIET_S
+
+    def __post_init__(self) -> None:
+        self._timed_out = False
+
+    def run(self, line: str) -> int:
+        """Run the command, and return its exit status.
+
+        Raises:
+            TimeoutError: The deadline passed.
+            EOFError: The connection ended before the command.
+        """
+        channel = self.channel
+        channel.settimeout(_CHECK_S)
+        errors = threading.Thread(target=self._read_stderr, name="ssh-stderr", daemon=True)
+        errors.start()  # also enforces the deadline, because paramiko waits for the answer to `exec` without a limit
+        try:
+            with _request(channel, lambda: self._timed_out):
+                channel.exec_command(line)
+            threading.Thread(target=self._send_stdin, name="ssh-stdin", daemon=True).start()
+            self._read(channel.recv, self.output.out)
+            channel.status_event.wait(max(0.0, self.deadline - time.monotonic()))
+            errors.join(QUIET_S + 2 * _CHECK_S)
+        finally:
+            channel.close()
+            errors.join(QUIET_S)
+        if self._timed_out:
+            raise TimeoutError("the command did not exit in time")
+        if channel.exit_status < 0:
+            raise EOFError("it was closed before the command exited")
+        return int(channel.exit_status)
+
+    def _read(self, receive: Any, write: Any) -> None:
+        """Read a stream to its end, or until the command has ended and the stream is quiet; see `process.QUIET_S`."""
+        last_output = time.monotonic()
+        while True:
+            now = time.monotonic()
+            if now >= self.deadline:
+                self._timed_out = True
+                self.channel.close()
+                return
+            ended = self.channel.status_event.is_set()  # its last output has arrived already, and is read next
+            try:
+                chunk = receive(READ_BYTES)
+            except TimeoutError:
+                if ended and now - last_output >= self.quiet_s:
+                    return
+                continue
+            if not chunk:
+                return
+            last_output = now
+            write(chunk)
+
+    def _read_stderr(self) -> None:
+        with contextlib.suppress(OSError, EOFError):  # the caller's thread gets the same error
+            self._read(self.channel.recv_stderr, self.output.err)
+
+    def _send_stdin(self) -> None:
+        with contextlib.suppress(OSError, EOFError):  # the command does not read all of its input
+            for rest in self.stdin:
+                while rest and not self.channel.closed:
+                    with contextlib.suppress(TimeoutError):
+                        rest = rest[self.channel.send(rest) :]  # noqa: PLW2901
+            self.channel.shutdown_write()

@@ -1,0 +1,130 @@
+"""Log in to an SSH server, with keys and if necessary with a one-time code or a password."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+
+import paramiko
+
+from orchestrator.errors import HostAuthFailed, HostError, HostUnreachable
+from orchestrator.transport.config import Hop
+from orchestrator.transport.keyring import AGENT_SIGN_S, Keyring
+from orchestrator.transport.machine import NO_GREETING
+from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.ssh_channel import BROKEN
+
+AUTH_S = 20.0
+#: Time to type a code. Source: sshd_config(5), LoginGraceTime: 2 minutes.
+PERSON_S = 120.0
+
+
+def error_text(err: BaseException) -> str:
+    """Return an error of paramiko or of the operating system in plain words."""
+    if isinstance(err, TimeoutError):
+        return str(err) or "timed out"
+    if isinstance(err, OSError) and err.strerror:
+        return err.strerror
+    if "protocol banner" in str(err) or "protocol version" in str(err):  # another service, or closed at once
+        return NO_GREETING
+    return " ".join(str(err).split())[:256] or "the connection was closed"
+
+
+def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
+    """Log in with one of the user's keys."""
+    refused: list[str] = []
+    unusable: list[HostAuthFailed] = []
+    why = ""
+    with contextlib.closing(keyring.keys_for(hop)) as keys:
+        for name, key in keys:
+            if isinstance(key, HostAuthFailed):
+                unusable.append(key)
+                continue
+            more_methods: Sequence[str] = ()
+            transport.auth_timeout = AGENT_SIGN_S if isinstance(key, paramiko.AgentKey) else AUTH_S
+            try:
+                more_methods = transport.auth_publickey(hop.user, key)
+            except paramiko.BadAuthenticationType as err:
+                raise HostAuthFailed(
+                    f"{_login(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
+                    remedy=f"allow keys for {hop.user}: see PubkeyAuthentication in the sshd_config of {hop.alias}",
+                ) from err
+            except BROKEN as err:
+                why = str(err)
+                refused.append(name)
+            if "publickey" in more_methods:
+                refused.append(f"{name}, but a second key is required")
+            elif more_methods:
+                _answer_questions(transport, hop, keyring.secrets, more_methods)
+            if transport.is_authenticated():
+                return
+            if not transport.is_active() or "timeout" in why.lower():
+                break
+    raise _login_failed(hop, refused, unusable, why, closed=not transport.is_active())
+
+
+def _login(hop: Hop) -> str:
+    return f"{hop.alias}: cannot log in to {hop.address} as {hop.user}"
+
+
+def _login_failed(
+    hop: Hop, refused: Sequence[str], unusable: Sequence[HostAuthFailed], why: str, *, closed: bool
+) -> HostError:
+    """Return the error after all keys: `refused` by the host, or `unusable` on this machine."""
+    if closed and len(refused) <= 1:
+        return HostUnreachable(
+            f"{hop.alias} ({hop}) closed the connection during the login: {why}",
+            remedy=f"there may be too many connections at once; check MaxStartups and the sshd log on {hop.alias}",
+        )
+    if unusable and not refused:
+        remedies = "\n".join(dict.fromkeys(err.remedy for err in unusable))
+        return HostAuthFailed(f"{_login(hop)}: {'; '.join(map(str, unusable))}", remedy=remedies)
+    if refused:
+        tried = f"tried {', '.join(refused)}"
+    else:
+        files = "".join(f", and {path} does not exist" for path in hop.key_files[:1])
+        tried = f"none to try: no agent has a key{files}"
+    details = [str(err) for err in unusable]
+    if closed:
+        details.insert(0, f"it closed the connection after {len(refused)} keys: see MaxAuthTries in its sshd_config")
+        remedy = f"set IdentityFile for {hop.alias} in ~/.ssh/config to its key, and IdentitiesOnly yes"
+    else:
+        if why and "failed" not in why.lower():
+            details.insert(0, why)
+        remedy = (
+            f"set User and IdentityFile for {hop.alias} in ~/.ssh/config, and check `ssh-add -l`\n"
+            f"to debug: {hop.debug_command}"
+        )
+    text = "; ".join([f"{_login(hop)}: no key was accepted ({tried})", *details])
+    return HostAuthFailed(text, remedy=remedy)
+
+
+def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets, methods: Sequence[str]) -> None:
+    """Continue a login that needs more than a key, such as a one-time code."""
+    # Source: sshd_config(5), AuthenticationMethods; RFC 4256: several questions at a time, several times, or none.
+
+    def answer(title: str, instructions: str, questions: Sequence[tuple[str, bool]]) -> list[str]:
+        intro = "".join(f"{text}\n" for text in (title, instructions) if text.strip())
+        return [secrets.code(f"{intro}{hop.alias}: {question.strip().rstrip(':')}") for question, _ in questions]
+
+    needs = f"{_login(hop)}: the key was accepted, but the host also requires {', '.join(methods)}"
+    control_master = (
+        f"for a jump host, let ssh keep the connection with ControlMaster and `ProxyCommand ssh -W %h:%p {hop.alias}`"
+    )
+    if not {"keyboard-interactive", "password"} & set(methods):
+        raise HostAuthFailed(f"{needs}, which is not supported", remedy=control_master)
+    if not secrets.attended:
+        raise HostAuthFailed(
+            f"{needs}, and there is no terminal to ask on",
+            remedy=f"run this command in a terminal; or {control_master}",
+        )
+    transport.auth_timeout = PERSON_S
+    try:
+        if "keyboard-interactive" in methods:
+            transport.auth_interactive(hop.user, answer)
+        else:
+            transport.auth_password(hop.user, secrets.code(f"{hop.alias}: password for {hop.user}"), fallback=False)
+    except BROKEN as err:
+        raise HostAuthFailed(
+            f"{needs}: the answer was rejected ({error_text(err)})", remedy="try again with a new code"
+        ) from err
