@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.commands.etcd.backup import monitoring
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine import runner, runs
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.versions import Stage, parse
@@ -27,6 +27,7 @@ from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSite
 from tests.fakes.site_machines import LIST, minor_of, snapshot_of
 from tests.fakes.time import FakeWorkers
+from tests.fakes.upgrade_plans import SETUP, upgrade
 from tests.fakes.world import FLAGS, World
 
 
@@ -120,6 +121,8 @@ class SiteWorld(World):
 
     def upgrade(self, *versions, workers=True, new=False, hosts=(), **request):
         """Plan an upgrade through these versions. `hosts` lists other work on the hosts, as in `system.plan`."""
+        setup = {"configuration": self.site.reader().kubeadm_configuration()}
+        setup |= {name: request.pop(name) for name in SETUP & request.keys()}
         asked = UpgradeOptions(
             **{
                 "name": "upgrade-1",
@@ -127,14 +130,13 @@ class SiteWorld(World):
                 "flags": FLAGS,
                 "drain_timeout_s": 600.0,
                 "max_unavailable": self.site.rules.max_unavailable,
-                "configuration": self.site.reader().kubeadm_configuration(),
                 **request,
             }
         )
         hops = [Stage(parse(version), workers or version == versions[-1]) for version in versions]
         work = {host.name: host for host in hosts}
         targets = [replace(target, host=work.get(target.name)) for target in self.targets(new=new)]
-        return upgrade(targets, hops, asked)
+        return upgrade(targets, hops, asked, **setup)
 
     # ---- backups ----------------------------------------------------------------------------------------------------
 

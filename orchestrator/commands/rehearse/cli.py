@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from dataclasses import replace
-from importlib import import_module
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -34,10 +33,10 @@ from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.playbooks.commands import OF_PLAY
 from orchestrator.maintenance.playbooks.file import Task, Text
 from orchestrator.maintenance.reports import markdown
+from orchestrator.maintenance.reports.formats import render
 from orchestrator.maintenance.reports.schema import RunDetails
 from orchestrator.output.text import count
 from orchestrator.paths import replace_file
-from orchestrator.maintenance.reports.formats import render
 
 UPGRADE = "upgrade"
 #: A larger file is not a saved cluster: one with 1,000 nodes and 5,000 workloads takes 10 MB.
@@ -154,9 +153,7 @@ def rehearse(
 
 def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None:
     if path:
-        replace_file(
-            path, render(run, _FORMATS[path.suffix]).encode()
-        )
+        replace_file(path, render(run, _FORMATS[path.suffix]).encode())
     if os.environ.get(github.SUMMARY):
         github.add_summary(markdown.render(run).encode())
         for problem in problems:

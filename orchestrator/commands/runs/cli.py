@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from enum import StrEnum
-from importlib import import_module
 from typing import Annotated
 
 import typer
@@ -19,9 +18,9 @@ from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.reports import report, words
+from orchestrator.maintenance.reports.formats import render
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import columns
-from orchestrator.maintenance.reports.formats import render
 
 
 class ReportFormat(StrEnum):

@@ -23,14 +23,13 @@ from orchestrator.cli.output import discard, say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade import output as report
-from orchestrator.commands.upgrade import plan as planner
 from orchestrator.commands.upgrade import result, summary
-from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.options import HookCommand, TrialPhase, UpgradeOptions, check, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
+from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
 from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
-from orchestrator.commands.upgrade.trial.facts import TrialPhase
 from orchestrator.commands.upgrade.try_data.command import with_tried_data
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, Refused
@@ -247,7 +246,7 @@ def plan(
         raise typer.Exit(REFUSED)
 
 
-def _apply_command(prepared: upgrades.PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
+def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
     line = command_line.process.line
     typed = line.typed.arguments if line and line.typed else ()
@@ -332,7 +331,7 @@ def _upgrade(
     """Run the preflight checks, ask for confirmation, and upgrade."""
     log = discard if app.settings.quiet else say
     verbose, dry_run = app.settings.verbose, app.settings.dry_run is not DryRun.NONE
-    prepared = upgrades.prepare(app, replace(options, confirm_key=_confirm_key if attended() else None), log)
+    prepared = upgrades.prepare(app, options, log, _confirm_key if attended() else None)
     for line in summary.trial_status(prepared, app.clock.wall()):
         log(line)
     if prepared.blocked_by_trial:
@@ -489,7 +488,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
     if "all" in (name.lower() for name in accept):
         text = 'invalid --accept "all": each check must be accepted by name'
         raise BadUsage(text, remedy=f"to list the failed checks: {suggest.orchestrator('upgrade plan')}")
-    planner.check(flags.strategy, flags.pause_after)
+    check(flags.strategy, flags.pause_after)
     machines = read_machines(machine_flags, flags.hook_timeout)
     check_machines(machines, flags.strategy, hooks=bool(flags.before_node or flags.after_node))
     options = [] if flags.certificate_renewal else ["--certificate-renewal=false"]
@@ -507,7 +506,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         accept=accept,
         trusted_keys=tuple(map(parse_fingerprint, flags.trust_key or ())),
         strategy=flags.strategy,
-        workers=planner.workers_mode(flags.workers),
+        workers=workers_mode(flags.workers),
         max_unavailable=flags.max_unavailable,
         flags=drain_params(drains),
         drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts.emulation import Trial
@@ -13,27 +13,24 @@ from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.trial_output import ways_to_end
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade import plan as planner
+from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, KubeadmSetup, UpgradeNode
 from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster
-from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.proxy_server import local_proxy_server
 from orchestrator.commands.upgrade.services import command as services
-from orchestrator.commands.upgrade.services.facts import PlacedService
 from orchestrator.commands.upgrade.signing_key import command as signing_key
-from orchestrator.commands.upgrade.signing_key.steps import SigningKeyParams
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, select_hosts, survey_hosts
 from orchestrator.commands.upgrade.trial import facts as trials
-from orchestrator.commands.upgrade.trial.facts import TrialPhase
-from orchestrator.commands.upgrade.trial.plan import FinishBuilder, TrialBuilder
-from orchestrator.commands.upgrade.try_data.schema import TriedData
+from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.versions import (
     Stage,
     UpgradePath,
-    Version,
     WorkerOrder,
     downgrade,
     minor,
@@ -52,53 +49,22 @@ from orchestrator.maintenance.system.options import RebootPolicy
 from orchestrator.maintenance.system.plan import HostTask
 from orchestrator.output.text import count
 
+ConfirmKey = Callable[[str], bool]
+
 _COMMANDS = {
     TrialPhase.NONE: "upgrade apply",
     TrialPhase.BEGIN: "upgrade apply --trial",
     TrialPhase.FINISH: "upgrade finish",
 }
-_BUILDERS = {TrialPhase.NONE: planner.UpgradeBuilder, TrialPhase.BEGIN: TrialBuilder, TrialPhase.FINISH: FinishBuilder}
+_METHODS = {TrialPhase.NONE: KubeadmMethod, TrialPhase.BEGIN: TrialMethod, TrialPhase.FINISH: FinishTrialMethod}
 
 
-@dataclass(frozen=True, slots=True)
-class PreparedUpgrade:
-    """The plan of an upgrade, with the findings of the preflight checks."""
-
-    current: Version  # the version of the oldest API server
-    hops: UpgradePath
-    findings: tuple[Finding, ...]  # all findings, worst first; `unaccepted` has those that block the upgrade
-    unaccepted: tuple[Finding, ...]
-    accepted: tuple[str, ...]
-    strategy: str  # if `auto` chose it, `why` has the reason
-    why: str
-    plan: Plan
-    #: If there is nothing to do: unselected nodes that are older than `current`, with their versions.
-    behind: tuple[str, ...] = ()
-    work: HostWork = field(default_factory=HostWork)  # OS updates and reboots
-    services: tuple[PlacedService, ...] = ()  # the components that run as systemd services
-    etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
-    trial: Trial | None = None  # the trial in progress
-    phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
-    tried_data: tuple[TriedData, ...] = ()  # the results of the data check
-
-    @property
-    def renews_keys(self) -> bool:
-        """Whether the plan renews the package repository's signing key on a host."""
-        return any(self.plan.steps_of(SigningKeyParams))
-
-    @property
-    def idle(self) -> bool:
-        """Whether there is nothing to do."""
-        return not self.hops and not self.etcd and self.work.idle and not self.renews_keys
-
-    @property
-    def blocked_by_trial(self) -> bool:
-        """Whether a trial has to end before this upgrade can start."""
-        return self.trial is not None and not self.phase
-
-
-def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]) -> PreparedUpgrade:
+def prepare(
+    app: Connection, options: UpgradeOptions, say: Callable[[str], None], confirm_key: ConfirmKey | None = None
+) -> PreparedUpgrade:
     """Run the preflight checks and build the plan, without changing anything.
+
+    `confirm_key` asks the user about a new signing key; it is None without a terminal.
 
     An unreachable host is a finding. It is an error if the API, all control plane nodes or all selected nodes are
     unreachable.
@@ -149,9 +115,8 @@ def prepare(app: Connection, options: UpgradeOptions, say: Callable[[str], None]
     if trial and not options.trial:
         return _held_by_trial(state, trial, options)
     if options.trial:
-        to = trials.target(options.trial, trial, state.planes, options.to)
-        options = replace(options, to=to, trial_since=trial.since if trial else app.clock.wall())
-    return replace(_prepare_kubeadm(app, options, survey, found, state, ready, say), trial=trial)
+        options = replace(options, to=trials.target(options.trial, trial, state.planes, options.to))
+    return _prepare_kubeadm(app, options, survey, found, state, ready, say, confirm_key)
 
 
 def _select_nodes(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> UpgradeOptions:
@@ -179,6 +144,7 @@ def _prepare_kubeadm(
     state: KubeadmCluster,
     ready: tuple[Finding, ...],
     say: Callable[[str], None],
+    confirm_key: ConfirmKey | None,
 ) -> PreparedUpgrade:
     """Prepare the upgrade of a cluster whose API servers are kubeadm's static pods."""
     reader, nodes = app.reader, survey.nodes
@@ -198,7 +164,7 @@ def _prepare_kubeadm(
     etcd = services.read_etcd(app.reader, found, options, files)
     options = replace(options, files=()) if only_for_etcd else options
     packages = kubeadm_cluster.read_packages(reader, state, files, options.to, asked)
-    keys = signing_key.find_renewals(reader, packages, options.trusted_keys, options.confirm_key, app.clock.wall())
+    keys = signing_key.find_renewals(reader, packages, options.trusted_keys, confirm_key, app.clock.wall())
     packages = keys.packages
     if replaces:
         options = replace(options, workers=WorkerOrder.LAST)
@@ -207,17 +173,31 @@ def _prepare_kubeadm(
         path, etcd = trials.remaining_path(path, state.planes, state.configuration), replace(etcd, path=())
     elif options.trial:
         path = path or (Stage(state.current, workers=True),)
+    replacements = _replacements(app, options, state, path, files) if replaces and path else ()
     if replaces:
-        options = replace(options, replacements=_replacements(app, options, state, path, files) if path else ())
         state = replace(state, selected=tuple(name for name in state.selected if name in state.control_planes))
     say("Running kubeadm's preflight checks")
     # Unreachable hosts are already a finding.
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
     leaders = leading_nodes(state.etcd)
     work = read_work(reader, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
-    if path:
-        options = replace(options, proxy_server=local_proxy_server(reader, state.planes[0].node))
-    plan = _plan(options, state, path, files, work.targets, etcd, keys)
+    trial = trials.find_trial(state.configuration, state.planes)
+
+    def add_first_steps(build: PlanBuilder) -> None:
+        keys.add_steps(build)
+        etcd.add_steps(options, path, build)
+
+    setup = KubeadmSetup(
+        _upgrade_nodes(options, state, path, files, work.targets),
+        configuration=state.configuration,
+        proxy_server=local_proxy_server(reader, state.planes[0].node) if path else "",
+        replacements=replacements,
+        trial_since=trial.since if trial else app.clock.wall(),
+        add_first_steps=add_first_steps,
+    )
+    # kubeadm ignores check names that it does not know.
+    method = _METHODS[options.trial](setup, replace(options, accept=tuple(sorted(options.accept))))
+    plan = planner.upgrade(method, path)
     situation = replace(
         kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),
         readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
@@ -238,6 +218,7 @@ def _prepare_kubeadm(
         work,
         etcd.layout.services,
         etcd.path,
+        trial=trial,
         phase=options.trial,
     )
 
@@ -246,7 +227,7 @@ def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions)
     """Return an upgrade without steps: a trial has to end first."""
     text = f"cannot start another upgrade while the control plane emulates {minor(trial.emulated)}"
     found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end()),)
-    plan = planner.upgrade((), (), options)
+    plan = Plan("upgrade", "upgrade", ())
     return PreparedUpgrade(state.current, (), found, found, (), options.strategy, "", plan, trial=trial)
 
 
@@ -326,40 +307,27 @@ def _replacements(
     return find_machines(app, old, options.machines, suffix, request, plan=options.name, nodes=state.nodes, files=files)
 
 
-def _plan(
-    options: UpgradeOptions,
-    state: KubeadmCluster,
-    path: UpgradePath,
-    files: ReleaseFiles,
-    tasks: Sequence[HostTask],
-    etcd: services.EtcdUpgrade,
-    keys: signing_key.KeyRenewals,
-) -> Plan:
+def _upgrade_nodes(
+    options: UpgradeOptions, state: KubeadmCluster, path: UpgradePath, files: ReleaseFiles, tasks: Sequence[HostTask]
+) -> list[UpgradeNode]:
     # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
     concerned = [n for n in state.nodes if n.name in state.control_planes or options.trial is not TrialPhase.BEGIN]
     leaders, task_of = leading_nodes(state.etcd), {task.name: task for task in tasks}
-    nodes = [
-        planner.UpgradeNode(
-            node.name,
-            node.name in state.control_planes,
-            etcd=host is not None and "etcd" in host.manifests,
-            etcd_leader=node.name in leaders,
-            uses_own_api_server=node.name not in state.control_planes or host is None or host.uses_own_api_server,
-            upgrade=node.name in state.selected,
-            at=host.installed_version if host else None,
-            host=task_of.get(node.name),
-            packages=host is None or host.source != "files",
-            container=host is not None and host.layout.container,
-            files=offers.files_to_send(host, files, path, upgraded=node.name in state.selected) if host else {},
+    nodes = []
+    for name in (node.name for node in concerned):
+        is_control_plane, is_selected = name in state.control_planes, name in state.selected
+        node = UpgradeNode(
+            name, is_control_plane, etcd=False, etcd_leader=name in leaders, upgrade=is_selected, host=task_of.get(name)
         )
-        for node in concerned
-        for host in [state.hosts.get(node.name)]
-    ]
-    # kubeadm ignores check names that it does not know.
-    options = replace(options, accept=tuple(sorted(options.accept)), configuration=state.configuration)
-
-    def first(build: PlanBuilder) -> None:
-        keys.add_steps(build)
-        etcd.add_steps(options, path, build)
-
-    return planner.upgrade(nodes, path, options, first, _BUILDERS[options.trial])
+        if host := state.hosts.get(name):  # otherwise it is unreachable, which is a finding
+            node = replace(
+                node,
+                etcd="etcd" in host.manifests,
+                uses_own_api_server=not is_control_plane or host.uses_own_api_server,
+                at=host.installed_version,
+                packages=host.source != FILES.name,
+                container=host.layout.container,
+                files=offers.files_to_send(host, files, path, upgraded=is_selected),
+            )
+        nodes.append(node)
+    return nodes

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
+from enum import StrEnum
 
-from orchestrator.commands.upgrade import plan as planner
-from orchestrator.commands.upgrade.trial.facts import TrialPhase
+from orchestrator.commands.upgrade.timeouts import KUBEADM_S
+from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import (
     WorkerOrder,
 )
-from orchestrator.maintenance.machines.replace.plan import Replacement
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.maintenance.rolling.strategy import check_strategy
 from orchestrator.maintenance.system.options import HostOptions
+
+PAUSES = ("first-control-plane", "control-planes", "first-worker")
+
+
+class TrialPhase(StrEnum):
+    """What a command does with a trial."""
+
+    NONE = ""
+    BEGIN = "begin"
+    FINISH = "finish"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,13 +49,22 @@ class UpgradeOptions(MaintenanceOptions):
     options: tuple[str, ...] = ()  # extra kubeadm flags
     renews: bool = True  # kubeadm renews certificates
     close_connections: bool = True  # close connections to an API server or etcd that is shutting down
-    kubeadm_timeout_s: float = planner.KUBEADM_S  # kubeadm is killed after this time
+    kubeadm_timeout_s: float = KUBEADM_S  # kubeadm is killed after this time
     trial: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
-    confirm_key: Callable[[str], bool] | None = None  # asks about any other new key; None without a terminal
     detour: bool = True  # in a trial, redirect new connections while an API server restarts
-    # Filled in by `prepare`:
-    trial_since: float | None = None  # when the trial began
-    configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
-    proxy_server: str = ""  # kube-proxy's API server URL, if that is on loopback
-    replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
+
+
+def check(strategy: str, pause_after: str) -> None:
+    """Validate two options before the cluster is read."""
+    check_strategy(strategy)
+    if pause_after not in ("", *PAUSES):
+        raise BadUsage(f'invalid --pause-after "{pause_after}"', remedy=f"use one of {', '.join(PAUSES)}")
+
+
+def workers_mode(text: str) -> WorkerOrder:
+    """Parse `--workers`."""
+    try:
+        return WorkerOrder(text)
+    except ValueError as err:
+        raise BadUsage(f'invalid --workers "{text}"', remedy="use each-hop or last") from err

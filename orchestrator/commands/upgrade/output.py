@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import schema
-from orchestrator.commands.upgrade.command import PreparedUpgrade
+from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.maintenance.findings import finding_list

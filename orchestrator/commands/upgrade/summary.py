@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import output
+from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.all_checks import HIDING
 from orchestrator.commands.upgrade.services import output as services
-from orchestrator.commands.upgrade.trial.facts import TrialPhase
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import (
@@ -29,7 +29,7 @@ from orchestrator.output.text import count, wrapped
 from orchestrator.text import names
 
 if TYPE_CHECKING:
-    from orchestrator.commands.upgrade.command import PreparedUpgrade
+    from orchestrator.commands.upgrade.prepared import PreparedUpgrade
     from orchestrator.commands.upgrade.rollback.command import PreparedRollback
     from orchestrator.engine.plan import Lane, Plan
     from orchestrator.maintenance.rolling.durations import Durations

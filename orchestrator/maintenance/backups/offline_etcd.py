@@ -137,8 +137,6 @@ def ensure_address_known(
         _refuse_foreign(cluster, node, {app.session.ca_sha256, record.ca_sha256 if record else ""} - {""}, say)
 
 
-
-
 def _refuse_foreign(cluster: Topology, node: str, known: Collection[str], say: Callable[[str], None]) -> None:
     """Raise if the host has none of these CAs. Warn if the CAs cannot be compared."""
     ca_file = f"{cluster.layout(node).pki}/ca.crt"

@@ -15,12 +15,14 @@ from pathlib import Path
 import msgspec
 
 from orchestrator import suggest
+from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import RECORD_BYTES, Store
 from orchestrator.engine import runs
 from orchestrator.engine.host import Host
 from orchestrator.errors import (
     ApiError,
+    ApiNotFound,
     BackupError,
     BadUsage,
     FactUnreadable,
@@ -45,8 +47,6 @@ from orchestrator.maintenance.storage.destinations.url import (
 )
 from orchestrator.maintenance.storage.records import Part, Record
 from orchestrator.output.schema import Shape
-from orchestrator.cluster import topology
-from orchestrator.errors import ApiNotFound
 
 Failed = tuple[str, OrchestratorError]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -53,22 +53,20 @@ def drain(
     """
     names = tuple(nodes)
     build = PlanBuilder()
-    cordons = _cordon(build, names, CordonParams(owner=owner, reason=reason))
-
-    def lane(name: str) -> Iterator[Step[Any]]:
-        yield from wait_for_jobs(build, name, flags)
-        yield build.step(name, msgspec.structs.replace(flags, cordon=cordons[name]), timeout_s)
-
+    _cordon(build, names, CordonParams(owner=owner, reason=reason))
     for wave in waves or ((name,) for name in names):
-        build.wave(*map(lane, wave))
+        build.wave(*(empty_node(build, name, flags, timeout_s) for name in wave))
     return build.plan("drain", _title("drain", names))
 
 
-def wait_for_jobs(build: PlanBuilder, node: str, flags: DrainParams) -> Iterator[Step[AwaitJobsParams]]:
-    """Let the Jobs on a cordoned node finish before its drain, if `flags` ask for that."""
+def empty_node(build: PlanBuilder, node: str, flags: DrainParams, timeout_s: float | None) -> list[Step[Any]]:
+    """Drain a node that an earlier step cordons. If `flags` ask for that, let its Jobs finish first."""
+    cordon = build.latest(node, CordonParams)
+    steps: list[Step[Any]] = []
     if flags.wait_for_jobs_s:
-        params = AwaitJobsParams(cordon=build.latest(node, CordonParams), pod_selector=flags.pod_selector)
-        yield build.step(node, params, flags.wait_for_jobs_s)
+        jobs = AwaitJobsParams(cordon=cordon, pod_selector=flags.pod_selector)
+        steps.append(build.step(node, jobs, flags.wait_for_jobs_s))
+    return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon), timeout_s)]
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
@@ -100,11 +98,8 @@ def _end_moves(build: PlanBuilder, found: Iterable[str]) -> None:
         build.wave(*([build.step(node, EndMovesParams(), END_MOVES_TIMEOUT_S)] for node in nodes))
 
 
-def _cordon(build: PlanBuilder, nodes: tuple[str, ...], params: CordonParams) -> dict[str, str]:
-    """Add a wave that cordons the nodes. Return node -> the step's id."""
-    steps = [build.step(name, params, PATCH_TIMEOUT_S) for name in nodes]
-    build.wave(*([step] for step in steps))
-    return {step.node: step.id for step in steps}
+def _cordon(build: PlanBuilder, nodes: tuple[str, ...], params: CordonParams) -> None:
+    build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in nodes))
 
 
 def _title(verb: str, nodes: tuple[str, ...]) -> str:

@@ -58,6 +58,7 @@ def last_duration(step: Step[Any], plan: Plan, took: Durations) -> float | None:
 
 
 def restarts_api(step: Step[Any]) -> bool:
+    """Return whether a step restarts an API server."""
     if step.action == "service.switch":
         return step.id.endswith((":etcd", ":kube-apiserver"))
     return step.action in ("kubeadm.upgrade", "kubeadm.rollback") and step.node in step.params.control_planes

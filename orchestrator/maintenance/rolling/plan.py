@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-import msgspec
-
 from orchestrator.engine.plan import PlanBuilder, Step
-from orchestrator.maintenance.drain.plan import wait_for_jobs
+from orchestrator.maintenance.drain.plan import empty_node
 from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
 from orchestrator.maintenance.health.baseline import BaselineParams
 from orchestrator.maintenance.health.health_gate import GateParams
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from orchestrator.maintenance.eviction.params import DrainParams
 
 #: Timeouts in seconds.
@@ -59,24 +56,16 @@ class MaintenanceSteps:
         """Record how healthy the cluster is: this node's later health checks do not require more."""
         return self.build.step(node, BaselineParams(control_planes=self.control_planes), PATCH_S)
 
-    def cordon(self, node: str) -> Step[CordonParams]:
-        """Mark the node unschedulable."""
-        params = CordonParams(owner=self.options.owner, reason=self.reason, takes_out=True)
-        return self.build.step(node, params, PATCH_S)
+    def out_of_service(self, node: str, work: Callable[[Step[DrainParams]], Iterable[Step[Any]]]) -> list[Step[Any]]:
+        """Cordon and drain the node, do the work, and uncordon the node if this run cordoned it.
 
-    def wait_for_jobs(self, node: str) -> Iterator[Step[Any]]:
-        """Let the Jobs on the cordoned node finish, if the options ask for that."""
-        return wait_for_jobs(self.build, node, self.options.flags)
-
-    def drain(self, node: str) -> Step[DrainParams]:
-        """Move the pods of the cordoned node to others."""
-        params = msgspec.structs.replace(self.options.flags, cordon=self.build.latest(node, CordonParams))
-        return self.build.step(node, params, self.options.drain_timeout_s)
-
-    def uncordon(self, node: str) -> Step[RestoreCordonStateParams]:
-        """Put the node back into service, if this run took it out."""
-        params = RestoreCordonStateParams(cordon=self.build.latest(node, CordonParams), owner=self.options.owner)
-        return self.build.step(node, params, PATCH_S)
+        `work` gets the drain's step. Its last step should check the node's health.
+        """
+        owner = self.options.owner
+        cordon = self.build.step(node, CordonParams(owner=owner, reason=self.reason, takes_out=True), PATCH_S)
+        *jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
+        uncordon = RestoreCordonStateParams(cordon=cordon.id, owner=owner)
+        return [cordon, *jobs, drain, *work(drain), self.build.step(node, uncordon, PATCH_S)]
 
     def gate(
         self, node: str, name: str, *checks: str, version: str = "", lasting: bool = False, **more: Any

@@ -38,6 +38,15 @@ _MEMBER_ID = re.compile(rb"[0-9a-f]{1,16}")
 _ALARM_MEMBER, _ALARM_KIND = 0x08, 0x10  # tags of etcdserverpb.AlarmMember
 
 
+class Peer(msgspec.Struct, frozen=True, kw_only=True):
+    """An etcd member at the time the snapshot was taken. `id` is in hex, as etcd prints it."""
+
+    id: str
+    name: str
+    peer_urls: tuple[str, ...]
+    client_urls: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True, slots=True)
 class Snapshot:
     size_bytes: int  # of the whole file, as is `sha256`
@@ -239,12 +248,3 @@ def _number(walk: Walk, meta: _Meta, key: bytes) -> int:
     if len(value) != 8:
         raise walk.invalid(page, f"has {len(value)} bytes for {key.decode()} instead of 8")
     return int.from_bytes(value, "big")
-
-
-class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """An etcd member at the time the snapshot was taken. `id` is in hex, as etcd prints it."""
-
-    id: str
-    name: str
-    peer_urls: tuple[str, ...]
-    client_urls: tuple[str, ...] = ()

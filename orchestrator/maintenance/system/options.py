@@ -15,6 +15,14 @@ from orchestrator.transport.local import shares_kernel
 LASTS_S = 5.0
 
 
+class RebootPolicy(StrEnum):
+    """The values of `--reboot`."""
+
+    IF_REQUIRED = "if-required"
+    ALWAYS = "always"
+    NEVER = "never"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostOptions:
     """Which updates to install, and when to reboot."""
@@ -36,11 +44,3 @@ class SystemOptions(MaintenanceOptions):
     canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`
     soak_s: float = 0.0
     files: tuple[str, ...] = ()  # where to find the binaries for new workers
-
-
-class RebootPolicy(StrEnum):
-    """The values of `--reboot`."""
-
-    IF_REQUIRED = "if-required"
-    ALWAYS = "always"
-    NEVER = "never"

@@ -159,19 +159,18 @@ def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[A
     yield steps.gate(node, "updated", *steps.node_checks(node), unless=check)
 
 
-def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
+def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[Step[Any]]:
     """Drain the node, do what is left to do, and put the node back into service."""
     node = host.name
-    yield steps.cordon(node)
-    yield from steps.wait_for_jobs(node)
-    yield steps.drain(node)
-    yield from install(steps, host)
-    yield from reboot(steps, host)
-    # The next drain needs a stable API.
-    lasting = node in steps.control_planes and node != last
-    yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
-    yield steps.uncordon(node)
-    yield steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))
+
+    def work(_: Step[Any]) -> Iterator[Step[Any]]:
+        yield from install(steps, host)
+        yield from reboot(steps, host)
+        # The next drain needs a stable API.
+        lasting = node in steps.control_planes and node != last
+        yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
+
+    return [*steps.out_of_service(node, work), steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))]
 
 
 def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:

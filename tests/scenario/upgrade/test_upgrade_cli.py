@@ -14,8 +14,8 @@ from orchestrator.cli.machine_flags import MachineFlags
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.commands.upgrade.cli import UpgradeFlags, read_options
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.kube.versions import Stage, parse
@@ -24,6 +24,7 @@ from orchestrator.operations import App
 from tests.fakes.application import SERVER, SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
+from tests.fakes.upgrade_plans import upgrade
 from tests.fakes.world import FLAGS
 from tests.scenario.upgrade.test_upgrade_cases import upgraded
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node, Taint
@@ -13,6 +13,7 @@ from orchestrator.maintenance.machines.replace.labels import labels_of, taints_o
 from orchestrator.maintenance.machines.replace.plan import Replacement, undo
 from orchestrator.maintenance.rolling.machines import Machines, check, new_names, parse_hosts, version_suffix
 from tests.fakes.steps import KINDS
+from tests.fakes.upgrade_plans import upgrade
 from tests.fakes.world import FLAGS
 
 TO = parse("1.37.2")
@@ -41,8 +42,8 @@ def plan(machines=HOSTS, **request):
         Replacement(old, NewMachine(new, "", WORKER, new), ("disk=ssd",), ("gpu:NoSchedule",), "10.0.0.5", "cloud://1")
         for old, new in (("a", "x"), ("b", "y"))
     )
-    known = UpgradeOptions("upgrade-7", "ann@pc", FLAGS, 600.0, machines=machines, replacements=pairs, **request)
-    return upgrade(targets, (Stage(TO, workers=True),), known)
+    known = UpgradeOptions("upgrade-7", "ann@pc", FLAGS, 600.0, machines=machines, **request)
+    return upgrade(targets, (Stage(TO, workers=True),), known, replacements=pairs)
 
 
 def shown(made, nodes):

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.cluster.facts.host import Disk, parse_host
 from orchestrator.cluster.facts.packages import AvailablePackages, Package, parse_available
-from orchestrator.commands.upgrade.plan import UpgradeNode
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
 from orchestrator.engine.plan import Plan

@@ -5,8 +5,8 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
 from orchestrator.commands.upgrade.preflight import applications
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.eviction.params import DrainParams
@@ -20,6 +20,7 @@ from tests.fakes.forecasts import DEFAULTS
 from tests.fakes.manifests import budget, control_plane, deployment, job, local_volume, node, stateful_set
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import situation
+from tests.fakes.upgrade_plans import upgrade
 
 ONE, TWO = ("1.37.2",), ("1.37.2", "1.38.1")
 SMALL, THREE = [control_plane("cp"), node("w1")], [control_plane("cp"), node("w1"), node("w2")]
@@ -34,10 +35,10 @@ def findings(*objects, to=ONE, strategy="rolling", unread=(), **flags):
     options = UpgradeOptions(
         "upgrade-1", "ann", msgspec.structs.replace(DEFAULTS, disable_eviction=at_once, **flags), None,
         max_unavailable=max(1, len(workers) * at_once),
-        replacements=tuple(Replacement(name, NewMachine(f"{name}b", "", WORKER, f"{name}b")) for name in old),
     )  # fmt: skip
+    replacements = tuple(Replacement(name, NewMachine(f"{name}b", "", WORKER, f"{name}b")) for name in old)
     nodes = [UpgradeNode(each.name, each.name == "cp", upgrade=each.name not in old) for each in facts.nodes]
-    plan = upgrade(nodes, [Stage(parse(version), workers=True) for version in to], options)
+    plan = upgrade(nodes, [Stage(parse(version), workers=True) for version in to], options, replacements=replacements)
     stages = [stage.among({each.name for each in facts.nodes}) for stage in stages_of(plan)]
     made = replace(
         situation(), forecast=drains.forecast(facts, stages, next(plan.steps_of(DrainParams)).params), at_once=at_once

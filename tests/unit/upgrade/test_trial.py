@@ -6,22 +6,18 @@ import pytest
 
 from orchestrator.cluster.facts.emulation import Trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, KubeadmBackup, with_version
-from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
+from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
 from orchestrator.commands.upgrade.steps import KubeadmParams, kubeadm_command
 from orchestrator.commands.upgrade.trial import facts
-from orchestrator.commands.upgrade.trial.facts import TrialPhase
-from orchestrator.commands.upgrade.trial.plan import (
-    FinishBuilder,
-    ReturningControlPlane,
-    TrialBuilder,
-    TrialRollback,
-    rollback,
-)
+from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
+from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.findings import Finding, Severity
 from tests.fakes.situations import CONFIGURATION, V135, V136, V137, at, plane, situation
+from tests.fakes.upgrade_plans import upgrade
 from tests.fakes.world import FLAGS
 
 BEGIN, FINISH = TrialPhase.BEGIN, TrialPhase.FINISH
@@ -58,8 +54,8 @@ def outline(plan):
     return [f"{step.node} {step.id.split('/', 2)[2]}" for step in plan.steps()]
 
 
-def planned(builder, *nodes):
-    return upgrade(nodes, [HOP], UpgradeOptions("u", "ann", FLAGS, None, trial_since=7.0), builder=builder)
+def planned(method, *nodes):
+    return upgrade(nodes, [HOP], UpgradeOptions("u", "ann", FLAGS, None), method, trial_since=7.0)
 
 
 def test_a_trial_is_found_in_the_configuration_or_in_a_manifest():
@@ -157,7 +153,7 @@ def test_components_without_a_backup_get_the_version_of_the_others_or_the_kubele
 
 def test_kubeadm_keeps_etcd_kubelets_and_addons_back_in_a_trial():
     plan = planned(
-        TrialBuilder, UpgradeNode("a", control_plane=True, etcd_leader=True), UpgradeNode("b", control_plane=True)
+        TrialMethod, UpgradeNode("a", control_plane=True, etcd_leader=True), UpgradeNode("b", control_plane=True)
     )
 
     first, second = (" ".join(kubeadm_command(step)) for step in plan.steps_of(KubeadmParams))
@@ -175,7 +171,7 @@ def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
         UpgradeNode("w", control_plane=False),
     )
 
-    steps = planned(FinishBuilder, *nodes).steps_of(KubeadmParams)
+    steps = planned(FinishTrialMethod, *nodes).steps_of(KubeadmParams)
 
     assert {s.node: (s.params.options, s.params.emulated) for s in steps} == {
         "a": (("--skip-phases=addon",), ""), "b": ((), ""), "c": ((), ""), "w": ((), None),

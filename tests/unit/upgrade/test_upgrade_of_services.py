@@ -7,13 +7,14 @@ import pytest
 
 from orchestrator.cluster.facts.services import ClusterServices, HostServices
 from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.plan import upgrade
 from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
 from orchestrator.commands.upgrade.services import checks, facts, output, plan
 from orchestrator.commands.upgrade.services.facts import RefusedSetting
 from orchestrator.commands.upgrade.services.plan import ServiceLayout
 from orchestrator.commands.upgrade.services.rollback_target import rollback_target
 from orchestrator.commands.upgrade.services.steps import SwitchParams, SwitchService
-from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.plan import Blocked, Done, Needed, PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
@@ -42,7 +43,9 @@ def files(service, to):
 
 
 def made(of, etcd=(ETCD,), path=(Stage(NEW, workers=True),), **options):  # noqa: B008
-    return plan.upgrade(of, etcd, path, replace(OPTIONS, **options), files)
+    return upgrade(
+        plan.ServicesMethod(PlanBuilder(plan=OPTIONS.name), of, etcd, replace(OPTIONS, **options), files), path
+    )
 
 
 def lanes(of):

@@ -8,9 +8,9 @@ import pytest
 from orchestrator import suggest
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import summary
-from orchestrator.commands.upgrade.command import PreparedUpgrade
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
-from orchestrator.commands.upgrade.plan import UpgradeNode, upgrade
+from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.findings import Finding, Severity, accept_flags, findings_text, refusal
@@ -19,6 +19,7 @@ from orchestrator.output import bodies
 from tests.fakes import steps
 from tests.fakes.mentions import Mentions
 from tests.fakes.terminal import ROWS
+from tests.fakes.upgrade_plans import upgrade
 from tests.fakes.world import FLAGS
 
 NOW, NEXT = parse("1.36.3"), parse("1.37.2")

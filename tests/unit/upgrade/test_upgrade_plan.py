@@ -5,8 +5,8 @@ from dataclasses import fields, replace
 import msgspec
 import pytest
 
-from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
-from orchestrator.commands.upgrade.plan import PAUSES, UpgradeNode, check, control_plane_order, upgrade, workers_mode
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode, control_plane_order
+from orchestrator.commands.upgrade.options import PAUSES, HookCommand, UpgradeOptions, check, workers_mode
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
@@ -14,6 +14,7 @@ from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strateg
 from orchestrator.maintenance.system.options import SystemOptions
 from orchestrator.maintenance.system.plan import HostTask
 from tests.fakes.steps import KINDS
+from tests.fakes.upgrade_plans import SETUP, upgrade
 from tests.fakes.world import FLAGS
 
 CONFIGURATION = "kind: ClusterConfiguration\nkubernetesVersion: v1.36.3\nnetworking: {}\n"
@@ -49,7 +50,9 @@ def plan(targets, *hops, **request):
         "drain_timeout_s": 600.0,
         "configuration": CONFIGURATION,
     }
-    return upgrade(targets, hops or (V137,), UpgradeOptions(**{**known, **request}))
+    options = {**known, **request}
+    setup = {name: options.pop(name) for name in SETUP & options.keys()}
+    return upgrade(targets, hops or (V137,), UpgradeOptions(**options), **setup)
 
 
 def shown(made):

@@ -14,6 +14,7 @@ from orchestrator.cluster.facts.host import HostFacts, parse_api
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
     MISSING_KUBECTL,
     check_kubectl,
@@ -32,7 +33,6 @@ from orchestrator.commands.upgrade.rollback.settings import (
     read_manifests,
 )
 from orchestrator.commands.upgrade.services import rollback as services
-from orchestrator.commands.upgrade.trial import rollback as trials
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused

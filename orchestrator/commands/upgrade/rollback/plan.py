@@ -7,25 +7,22 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-import msgspec
-
 from orchestrator import suggest
-from orchestrator.commands.upgrade import plan as upgrade
+from orchestrator.commands.upgrade.kubeadm.plan import KUBELET_PACKAGES
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.commands.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
 from orchestrator.commands.upgrade.services.steps import SwitchParams
 from orchestrator.commands.upgrade.steps import KubeadmParams
+from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import ApiUnreachable, LeaseLost
 from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
-from orchestrator.maintenance.drain.plan import wait_for_jobs
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.health.health_gate import GateParams
 from orchestrator.maintenance.packages.steps import PrefetchParams, RepositoryParams
 from orchestrator.maintenance.rolling.hooks import TidyParams
-from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S, PATCH_S
+from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S, MaintenanceOptions, MaintenanceSteps
 
 KIND = "rollback"
 
@@ -68,20 +65,11 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
     build = PlanBuilder(plan=request.name, without_api=request.api_down)
     step, version, planes = partial(build.step, node), str(to), request.planes
 
-    def steps() -> Iterator[Step[Any]]:
-        if request.snapshot:
-            yield step(SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), upgrade.SNAPSHOT_S)
-        if request.lacks_images:
-            yield step(PrefetchParams(version=version, packages=("kubeadm",), images=True), upgrade.FETCH_S)
-        cordon = step(CordonParams(owner=request.owner, reason=f"back to {version}"), PATCH_S)
-        if not request.api_down:
-            yield cordon
-            yield from wait_for_jobs(build, node, request.flags)
-            yield step(msgspec.structs.replace(request.flags, cordon=cordon.id), request.drain_timeout_s)
+    def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
         if request.packages:
-            yield step(RepositoryParams(minor=minor(to)), upgrade.FILE_S)
-        kubelet = DowngradeParams(version=version, packages=upgrade.KUBELET_PACKAGES, control_planes=planes)
-        yield step(kubelet, upgrade.PACKAGE_S, ":kubelet")
+            yield step(RepositoryParams(minor=minor(to)), FILE_S)
+        kubelet = DowngradeParams(version=version, packages=KUBELET_PACKAGES, control_planes=planes)
+        yield step(kubelet, PACKAGE_S, ":kubelet")
         if kept:
             manifests = StaticPodsParams(
                 version=version,
@@ -94,8 +82,8 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
                 provider=request.provider,
                 turns_back=bool(request.data),
             )
-            yield step(manifests, upgrade.KUBEADM_S)
-        yield step(DowngradeParams(version=version, packages=("kubeadm",)), upgrade.PACKAGE_S, ":kubeadm")
+            yield step(manifests, KUBEADM_S)
+        yield step(DowngradeParams(version=version, packages=("kubeadm",)), PACKAGE_S, ":kubeadm")
         gate = GateParams(
             checks=("node", "components", "daemons", "api", "etcd"),
             version=version,
@@ -106,10 +94,17 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         )
         yield step(gate, GATE_S, ":back")
         if request.settings:
-            yield step(KubeadmSettingsParams(version=version), upgrade.FILE_S)
-        if not request.api_down:
-            yield step(RestoreCordonStateParams(cordon=cordon.id, owner=request.owner), PATCH_S)
-        yield step(TidyParams(), upgrade.FILE_S)
+            yield step(KubeadmSettingsParams(version=version), FILE_S)
 
-    build.wave(steps())
+    lane: list[Step[Any]] = []
+    if request.snapshot:
+        lane.append(step(SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
+    if request.lacks_images:
+        lane.append(step(PrefetchParams(version=version, packages=("kubeadm",), images=True), FETCH_S))
+    if request.api_down:
+        lane += work(None)
+    else:
+        options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
+        lane += MaintenanceSteps(build, planes, options, reason=f"back to {version}").out_of_service(node, work)
+    build.wave([*lane, step(TidyParams(), FILE_S)])
     return build.plan(KIND, f"roll back {node} to {to}")

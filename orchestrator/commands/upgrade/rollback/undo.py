@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 
 from orchestrator import suggest
-from orchestrator.commands.upgrade.plan import FILE_S, KUBEADM_S, PACKAGE_S
 from orchestrator.commands.upgrade.rollback.steps import (
     DowngradeParams,
     KubeadmSettingsParams,
@@ -17,6 +16,7 @@ from orchestrator.commands.upgrade.rollback.steps import (
     StaticPodsParams,
 )
 from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.timeouts import FILE_S, KUBEADM_S, PACKAGE_S
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse

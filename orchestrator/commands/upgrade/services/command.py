@@ -13,6 +13,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices
 from orchestrator.cluster.topology import Topology
+from orchestrator.commands.upgrade.plan import upgrade
 from orchestrator.commands.upgrade.preflight import applications, cluster, hosts, settings
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import checks, facts
@@ -22,6 +23,7 @@ from orchestrator.commands.upgrade.services.facts import HostProgram, PlacedServ
 from orchestrator.commands.upgrade.services.plan import MANAGERS, OF_NODES, ServiceLayout
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_clock, read_situation, select_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import BadUsage, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, target, upgrade_path
 from orchestrator.maintenance.etcd.members import EtcdFacts
@@ -36,7 +38,6 @@ if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
     from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.commands.upgrade.options import UpgradeOptions
-    from orchestrator.engine.plan import Plan, PlanBuilder
     from orchestrator.maintenance.packages.files.facts import ProgramFile
 
 #: The checks for kubeadm clusters that also apply without kubeadm.
@@ -153,12 +154,15 @@ class EtcdUpgrade:
 
     def add_steps(self, options: UpgradeOptions, kubernetes: UpgradePath, build: PlanBuilder) -> None:
         """Add what comes before kubeadm's work: the upgrade of etcd, and a snapshot."""
-        plan = planner.ServiceUpgrade(build, self.layout, options, self.files_for)
-        for version in self.path:
-            plan.upgrade_etcd(version)
-        for stage in kubernetes[:1]:
-            plan.snapshot(stage.to)
-        plan.tidy()
+        method = self.method(build, options)
+        method.begin(kubernetes)
+        if kubernetes:
+            method.snapshot(kubernetes[0].to)
+        method.end(kubernetes)
+
+    def method(self, build: PlanBuilder, options: UpgradeOptions) -> planner.ServicesMethod:
+        """Return the method that upgrades these services."""
+        return planner.ServicesMethod(build, self.layout, self.path, options, self.files_for)
 
     def with_findings(
         self, reader: ClusterReader, plan: Plan, of_kubeadm: Sequence[Finding], say: Callable[[str], None]
@@ -240,7 +244,7 @@ def prepare(
     layout = replace(with_leaders(reader, etcd.layout), nodes=frozenset(node.name for node in survey.nodes))
     etcd, current = replace(etcd, layout=layout), _current_version(layout)
     path = _upgrade_path(layout, current, options, etcd.files) if options.files else ()
-    plan = planner.upgrade(layout, etcd.path, path, options, etcd.files_for)
+    plan = upgrade(etcd.method(PlanBuilder(plan=options.name), options), path)
     others = [name for name, host in found.hosts.items() if not host.node]
     clocks = {o.item: o.value for o in attempt_all(others, partial(read_clock, app)) if o.value is not None}
     usual = replace(

@@ -8,15 +8,17 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, ETCD, KUBELET, PROXY, SCHEDULER
+from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.timeouts import SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
 from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFilesParams
-from orchestrator.maintenance.rolling.hooks import HookParams, PauseParams, TidyParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
 from orchestrator.maintenance.rolling.plan import PATCH_S, MaintenanceOptions, MaintenanceSteps
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from orchestrator.commands.upgrade.options import UpgradeOptions
     from orchestrator.commands.upgrade.services.facts import PlacedService
@@ -29,8 +31,7 @@ if TYPE_CHECKING:
     #: Returns the files that a service needs for a version: its binary first, then its tools.
     FilesFor = Callable[[PlacedService, Version], Sequence[ProgramFile]]
 
-#: Timeouts in seconds.
-SNAPSHOT_S = 1800.0
+#: The timeout for the restart of a service.
 SWITCH_S = 900.0
 MANAGERS = (CONTROLLER_MANAGER, SCHEDULER)
 OF_NODES = (KUBELET, PROXY)
@@ -63,80 +64,82 @@ class ServiceLayout:
         return tuple(placed.host for placed in self.of(API_SERVER))
 
 
-def upgrade(
-    layout: ServiceLayout, etcd: Sequence[Version], path: Sequence[Stage], options: UpgradeOptions, files: FilesFor
-) -> Plan:
-    """Plan the upgrade: etcd through its versions, then Kubernetes through its own."""
-    plan = ServiceUpgrade(PlanBuilder(plan=options.name), layout, options, files)
-    for version in etcd:
-        plan.upgrade_etcd(version)
-    for stage in path:
-        plan.upgrade_kubernetes(stage.to, with_workers=stage.workers)
-    plan.tidy()
-    title = f"upgrade to {path[-1].to}" if path else f"upgrade etcd to {etcd[-1]}" if etcd else "upgrade"
-    return plan.build.plan("upgrade", title)
+class ServicesMethod(UpgradeMethod):
+    """Upgrades components that run as systemd services: etcd through its versions, then Kubernetes through its own."""
 
+    def __init__(
+        self,
+        build: PlanBuilder,
+        layout: ServiceLayout,
+        etcd: Sequence[Version],
+        options: UpgradeOptions,
+        files: FilesFor,
+    ) -> None:
+        super().__init__(build, layout.control_planes, options)
+        self.layout, self.etcd, self.files = layout, etcd, files
+        self._switched_by: dict[str, str] = {}  # host -> the latest step that switches its API server
+        self._touched: dict[str, None] = {}
+        self._node_services_by_version: dict[Version, Mapping[str, list[PlacedService]]] = {}
 
-class ServiceUpgrade:
-    """Adds the steps of an upgrade to a plan, one version after another."""
+    def title(self, path: Sequence[Stage]) -> str:
+        """Return the title of the plan."""
+        return f"upgrade etcd to {self.etcd[-1]}" if self.etcd and not path else super().title(path)
 
-    def __init__(self, build: PlanBuilder, layout: ServiceLayout, options: UpgradeOptions, files: FilesFor) -> None:
-        self.build, self.layout, self.options, self.files = build, layout, options, files
-        self.steps = MaintenanceSteps(build, layout.control_planes, options, reason="Kubernetes upgrade")
-        self.pause_after = options.pause_after  # "" after the pause
-        self.after: dict[str, str] = {}  # host -> the latest step that switches its API server
-        self.touched: dict[str, None] = {}
+    def begin(self, path: Sequence[Stage]) -> None:
+        """Upgrade the etcd members one by one, the leader last. Each waits until the others have a quorum."""
+        for to in self.etcd:
+            members = self.layout.behind(to, ETCD)
+            self._stage(members, to)
+            for member in members:
+                lane = self._with_hooks(member.host, self._switches([member], to))
+                if self.layout.control_planes:
+                    # systemd also restarts an API server whose unit has `Requires=etcd.service`.
+                    lane.append(self.steps.gate(member.host, "served", "api"))
+                self.build.wave(lane)
 
-    def upgrade_etcd(self, to: Version) -> None:
-        """Upgrade the members one by one, the leader last. Each waits until the others have a quorum."""
-        if members := self.layout.behind(to, ETCD):
-            self.prepare(members, to)
-        for member in members:
-            steps = [*self.hooked(member.host, self.switches([member], to))]
-            # systemd also restarts an API server whose unit has `Requires=etcd.service`.
-            steps += [self.steps.gate(member.host, "served", "api")] if self.layout.control_planes else []
-            self.build.wave(steps)
+    def workers_behind(self, to: Version) -> list[str]:
+        """Return the hosts without an API server whose kubelet or kube-proxy is older."""
+        return [name for name in self._node_services(to) if name not in self.layout.control_planes]
 
-    def upgrade_kubernetes(self, to: Version, *, with_workers: bool) -> None:
-        """Upgrade so that nothing is ever newer than an API server. Source: "Version Skew Policy", upgrade order."""
-        layout, wave, size = self.layout, self.build.wave, self.options.max_unavailable
-        servers, managers = layout.behind(to, API_SERVER), _by_host(layout.behind(to, *MANAGERS))
-        nodes = _by_host(layout.behind(to, *OF_NODES))
-        planes = [name for name in nodes if name in layout.control_planes]
-        workers = [name for name in nodes if name not in planes and with_workers]
-        if not (servers or managers or planes or workers):
-            return
-        self.prepare([*servers, *layout.behind(to, *MANAGERS), *(s for n in planes + workers for s in nodes[n])], to)
+    def prepare(self, to: Version, workers: Sequence[str]) -> None:
+        """Take a snapshot of etcd, and stage the new binaries."""
+        node_services = self._node_services(to)
+        services = [*self.layout.behind(to, API_SERVER), *self.layout.behind(to, *MANAGERS)]
+        for name in (*self._control_plane_nodes(to), *workers):
+            services += node_services[name]
+        self._stage(services, to)
+
+    def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
+        """Upgrade all API servers, then the controller managers and schedulers, then the kubelets next to them."""
+        servers = self.layout.behind(to, API_SERVER)
+        managers = _by_host(self.layout.behind(to, *MANAGERS))
+        nodes = self._control_plane_nodes(to)
         for server in servers:
-            wave(self.server_steps(server, to))
+            self.build.wave(self._server_steps(server, to))
             self.pause("first-control-plane", server.host)
         for name, services in managers.items():
-            wave(self.hooked(name, self.switches(services, to)))
-        if servers and (planes or workers):
+            self.build.wave(self._with_hooks(name, self._switches(services, to)))
+        if servers and (nodes or first_workers):
             # A kubelet that lost its watch with an API server's restart stops no pods, so a drain would stall.
-            wave([self.steps.gate(servers[0].host, "followed", "api", "watches")])
-        for name in planes:
-            wave(self.node_steps(nodes[name], to))
-        if last := [*(server.host for server in servers), *managers, *planes][-1:]:
-            self.pause("control-planes", last[0])
-        for start in range(0, len(workers), size):
-            wave(*(self.node_steps(nodes[name], to) for name in workers[start : start + size]))
-            self.pause("first-worker", workers[start])
+            self.build.wave([self.steps.gate(servers[0].host, "followed", "api", "watches")])
+        for name in nodes:
+            self.build.wave(self._node_steps(name, to))
+        if hosts := [*(server.host for server in servers), *managers, *nodes]:
+            self.pause("control-planes", hosts[-1])
 
-    def prepare(self, services: Iterable[PlacedService], to: Version) -> None:
-        """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
-        self.snapshot(to)
-        lanes = []
-        for name, own in _by_host(services).items():
-            self.touched[name] = None
-            programs = tuple(file for placed in own for file in self.files(placed, to))
-            lanes.append([self.build.step(name, StageFilesParams(programs=programs), STAGE_FILES_S)])
-        self.build.wave(*lanes)
+    def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
+        """Upgrade kubelet and kube-proxy on the workers."""
+        self.build.wave(*(self._node_steps(name, to) for name in workers))
+
+    def end(self, path: Sequence[Stage]) -> None:
+        """Remove the output files of detached commands from the hosts."""
+        if self._touched:
+            self.build.wave(*([self.build.step(name, TidyParams(), PATCH_S)] for name in self._touched))
 
     def snapshot(self, before: Version) -> None:
         """Take a snapshot of etcd, if a host can."""
         if host := self.layout.snapshot:
-            self.touched[host] = None
+            self._touched[host] = None
             params = SnapshotParams(
                 file=f"{self.options.name}-{before}.db",
                 reason="pre-upgrade",
@@ -145,74 +148,73 @@ class ServiceUpgrade:
             )
             self.build.add(host, params, SNAPSHOT_S)
 
-    def server_steps(self, server: PlacedService, to: Version) -> Iterator[Step[Any]]:
-        """Restart an API server while the others serve. The next one waits until load balancers use it again."""
+    def _node_services(self, to: Version) -> Mapping[str, list[PlacedService]]:
+        """Return host -> its kubelet and kube-proxy, if they need the version."""
+        if to not in self._node_services_by_version:
+            self._node_services_by_version[to] = _by_host(self.layout.behind(to, *OF_NODES))
+        return self._node_services_by_version[to]
 
-        def restart() -> Iterator[Step[Any]]:
-            yield from self.switches([server], to)
-            yield self.steps.gate(server.host, "upgraded", "api", lasting=True)
+    def _control_plane_nodes(self, to: Version) -> list[str]:
+        return [name for name in self._node_services(to) if name in self.layout.control_planes]
 
-        yield self.steps.baseline(server.host)
-        if server.service.runs and all(placed.service.runs for placed in self.layout.of(API_SERVER)):
-            yield self.steps.gate(server.host, "before", "api")
-        yield from self.hooked(server.host, restart())
-
-    def node_steps(self, services: Sequence[PlacedService], to: Version) -> Iterator[Step[Any]]:
-        """Upgrade kubelet and kube-proxy on a drained node. A host that is not a node has nothing to drain."""
-        name, steps = services[0].host, self.steps
-        if name not in self.layout.nodes:
-            yield from self.hooked(name, self.switches(services, to))
+    def _stage(self, services: Sequence[PlacedService], to: Version) -> None:
+        """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
+        if not services:
             return
+        self.snapshot(to)
+        lanes = []
+        for name, own in _by_host(services).items():
+            self._touched[name] = None
+            programs = tuple(file for placed in own for file in self.files(placed, to))
+            lanes.append([self.build.step(name, StageFilesParams(programs=programs), STAGE_FILES_S)])
+        self.build.wave(*lanes)
 
-        def out_of_service() -> Iterator[Step[Any]]:
-            yield steps.cordon(name)
-            yield from steps.wait_for_jobs(name)
-            yield (drain := steps.drain(name))
-            yield from self.switches(services, to, drain)
+    def _server_steps(self, server: PlacedService, to: Version) -> Steps:
+        """Restart an API server while the others serve. The next one waits until load balancers use it again."""
+        lane: Steps = [self.steps.baseline(server.host)]
+        if all(placed.service.runs for placed in self.layout.of(API_SERVER)):
+            lane.append(self.steps.gate(server.host, "before", "api"))
+        restart = [*self._switches([server], to), self.steps.gate(server.host, "upgraded", "api", lasting=True)]
+        return lane + self._with_hooks(server.host, restart)
+
+    def _node_steps(self, name: str, to: Version) -> Steps:
+        """Upgrade kubelet and kube-proxy on a drained node. A host that is not a node has nothing to drain."""
+        services = self._node_services(to)[name]
+        if name not in self.layout.nodes:
+            return self._with_hooks(name, self._switches(services, to))
+
+        def work(drain: Step[DrainParams]) -> Steps:
             version = str(to) if services[0].component == KUBELET else ""
-            yield steps.gate(name, "upgraded", "node", "daemons", version=version)
-            yield steps.uncordon(name)
+            upgraded = self.steps.gate(name, "upgraded", "node", "daemons", version=version)
+            return [*self._switches(services, to, drain), upgraded]
 
-        yield steps.baseline(name)
-        yield from self.hooked(name, out_of_service())
-        yield steps.gate(name, "settled", "owners", "budgets")
+        return [
+            self.steps.baseline(name),
+            *self._with_hooks(name, self.steps.out_of_service(name, work)),
+            self.steps.gate(name, "settled", "owners", "budgets"),
+        ]
 
-    def switches(
+    def _switches(
         self, services: Iterable[PlacedService], to: Version, drain: Step[DrainParams] | None = None
-    ) -> Iterator[Step[Any]]:
+    ) -> Steps:
         """Switch services of one host, one after another."""
         servers = {placed.host: placed.service.unit for placed in self.layout.of(API_SERVER)}
+        steps: Steps = []
         for placed in services:
             params = msgspec.structs.replace(
                 _switch(self.layout, placed, to, drain),
                 tools=tuple(file.place for file in self.files(placed, to)[1:]),
                 servers=None if placed.component == ETCD else servers,
-                after=dict(self.after),
+                after=dict(self._switched_by),
                 close_connections=self.options.close_connections,
             )
-            step = self.build.step(placed.host, params, SWITCH_S, f":{placed.component}")
+            steps.append(self.build.step(placed.host, params, SWITCH_S, f":{placed.component}"))
             if placed.component == API_SERVER:
-                self.after[placed.host] = step.id
-            yield step
+                self._switched_by[placed.host] = steps[-1].id
+        return steps
 
-    def hooked(self, host: str, steps: Iterable[Step[Any]]) -> Iterator[Step[Any]]:
-        """Wrap steps in the user's hooks."""
-        for when, hook, then in (("before", self.options.before, steps), ("after", self.options.after, ())):
-            if hook:
-                params = HookParams(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
-                yield self.build.step(host, params, hook.timeout_s + PATCH_S, f":{when}")
-            yield from then
-
-    def pause(self, after: str, host: str) -> None:
-        """Stop the run here, if the user wants that and it has not stopped before."""
-        if self.pause_after == after:
-            self.pause_after = ""
-            self.build.add(host, PauseParams(why=f"after the {after.replace('-', ' ')}"), None)
-
-    def tidy(self) -> None:
-        """Remove the output files of detached commands from the hosts."""
-        if self.touched:
-            self.build.wave(*([self.build.step(name, TidyParams(), PATCH_S)] for name in self.touched))
+    def _with_hooks(self, host: str, steps: Steps) -> Steps:
+        return [*self.before_hook(host), *steps, *self.after_hook(host)]
 
 
 def _by_host(services: Iterable[PlacedService]) -> Mapping[str, list[PlacedService]]:
@@ -263,21 +265,17 @@ def rollback(
         params = msgspec.structs.replace(_switch(layout, placed, to, drain), tools=own, rollback=True)
         return build.step(name, params, SWITCH_S, f":{placed.component}")
 
-    def lane() -> Iterator[Step[Any]]:
-        # A kubelet that is not running stops no pods, so a drain would wait forever.
-        drains = of_node and name in layout.nodes and not api_down and all(placed.service.runs for placed in of_node)
-        if drains:
-            yield steps.cordon(name)
-            yield from steps.wait_for_jobs(name)
-            yield (drain := steps.drain(name))
-        yield from (back(placed, drain if drains else None) for placed in of_node)
-        yield from map(back, others)
-        if of_node and name in layout.nodes and not api_down:
-            version = str(to) if of_node[-1].component == KUBELET else ""
-            yield steps.gate(name, "back", "node", "daemons", version=version, rollback=True)
-        if drains:
-            yield steps.uncordon(name)
-        yield build.step(name, TidyParams(), PATCH_S)
+    is_node = bool(of_node) and name in layout.nodes and not api_down
 
-    build.wave(lane())
+    def work(drain: Step[DrainParams] | None) -> Steps:
+        lane = [*(back(placed, drain) for placed in of_node), *(back(placed) for placed in others)]
+        if is_node:
+            version = str(to) if of_node[-1].component == KUBELET else ""
+            lane.append(steps.gate(name, "back", "node", "daemons", version=version, rollback=True))
+        return lane
+
+    # A kubelet that is not running stops no pods, so a drain would wait forever.
+    can_drain = is_node and all(placed.service.runs for placed in of_node)
+    lane = steps.out_of_service(name, work) if can_drain else work(None)
+    build.wave([*lane, build.step(name, TidyParams(), PATCH_S)])
     return build.plan("rollback", f"roll back {name} to {'etcd ' if services[0].component == ETCD else ''}{to}")

@@ -13,9 +13,9 @@ from orchestrator.cluster.facts.openpgp import PgpKey
 from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_expiries, parse_available
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.offers import NodePackages
-from orchestrator.commands.upgrade.plan import FILE_S
 from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
 from orchestrator.commands.upgrade.signing_key.steps import SigningKeyParams
+from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage, Refused

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from enum import StrEnum
+from dataclasses import dataclass, replace
 from posixpath import basename
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import FLAG, SINCE, Trial, configured_trial, running_trial
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
+from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.commands.upgrade.trial.plan import ReturningControlPlane
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor, parse
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
@@ -28,12 +27,18 @@ _ADDED = re.compile(rf"[-+] +(- --{FLAG}=.*|env:|- name: {SINCE}|value: \"\d{{4}
 _ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
 
 
-class TrialPhase(StrEnum):
-    """What a command does with a trial."""
+@dataclass(frozen=True, slots=True)
+class ReturningControlPlane:
+    """A control plane node whose trial is rolled back."""
 
-    NONE = ""
-    BEGIN = "begin"
-    FINISH = "finish"
+    name: str
+    version: Version
+    manifests: tuple[str, ...]  # the paths of kubeadm's copies; () if its static pods have the old version
+    lacks_images: bool = False  # the kubelet has deleted images of the old version
+    packages: bool = True  # its binaries come from packages
+    uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
+    address: str = ""  # its address and provider ID, to undo the run while the API server is down
+    provider: str = ""
 
 
 def find_trial(configuration: str, control_planes: Iterable[HostFacts]) -> Trial | None:

@@ -11,11 +11,11 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.commands.upgrade.command import PreparedUpgrade
-from orchestrator.commands.upgrade.plan import FETCH_S
-from orchestrator.commands.upgrade.trial.facts import TrialPhase
+from orchestrator.commands.upgrade.options import TrialPhase
+from orchestrator.commands.upgrade.prepared import PreparedUpgrade
+from orchestrator.commands.upgrade.schema import TriedData
+from orchestrator.commands.upgrade.timeouts import FETCH_S
 from orchestrator.commands.upgrade.try_data import facts
-from orchestrator.commands.upgrade.try_data.schema import TriedData
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups import recovery_set

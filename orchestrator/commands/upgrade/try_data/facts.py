@@ -10,7 +10,7 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Section, Sections, sections
-from orchestrator.commands.upgrade.try_data.schema import ObjectProblem, TriedData
+from orchestrator.commands.upgrade.schema import ObjectProblem, TriedData
 from orchestrator.decoding import decoder
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.snapshots.contents import ROOT, parse_key

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
-import msgspec
-
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
-from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, end_moves, wait_for_jobs
+from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, empty_node, end_moves
 from orchestrator.maintenance.eviction.cordon_steps import CordonParams
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.machines.remove.steps import (
@@ -39,7 +37,6 @@ class RemoveTarget:
     peers: tuple[str, ...] = ()  # the member's peer URLs
     ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
     answers: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
-    cordon: str = ""  # the id of an earlier step that cordons the node; "" adds one
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,22 +48,19 @@ class RemoveRequest:
     drain_timeout_s: float | None
 
 
-def remove_steps(build: PlanBuilder, target: RemoveTarget, request: RemoveRequest) -> Iterator[Step[Any]]:
+def remove_steps(
+    build: PlanBuilder, target: RemoveTarget, request: RemoveRequest, *, cordoned: bool = False
+) -> Iterator[Step[Any]]:
     """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name."""
     # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
     drained = ""
     if target.answers:
-        cordon = target.cordon
-        if not cordon:
-            step = _cordon(build, name, request)
-            cordon = step.id
-            yield step
-        yield from wait_for_jobs(build, name, request.flags)
-        drain = build.step(name, msgspec.structs.replace(request.flags, cordon=cordon), request.drain_timeout_s)
-        drained = drain.id
-        yield drain
+        if not cordoned:
+            yield _cordon(build, name, request)
+        yield from empty_node(build, name, request.flags, request.drain_timeout_s)
+        drained = build.latest(name, DrainParams)
         yield build.step(name, DetachParams(), DETACH_S + PATCH_TIMEOUT_S)
     if target.ids:
         leave = LeaveEtcdParams(
@@ -82,12 +76,10 @@ def remove_steps(build: PlanBuilder, target: RemoveTarget, request: RemoveReques
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
     """Remove nodes one at a time. All are cordoned first, so that no pod moves to a node that is removed next."""
     build = PlanBuilder(plan=name)
-    cordons = {t.name: _cordon(build, t.name, request) for t in targets if t.answers}
-    if cordons:
-        build.wave(*([step] for step in cordons.values()))
+    if cordons := [[_cordon(build, target.name, request)] for target in targets if target.answers]:
+        build.wave(*cordons)
     for target in targets:
-        cordoned = replace(target, cordon=cordons[target.name].id) if target.answers else target
-        build.wave(remove_steps(build, cordoned, request))
+        build.wave(remove_steps(build, target, request, cordoned=True))
     names = [target.name for target in targets]
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 

@@ -17,8 +17,9 @@ from orchestrator.commands.upgrade.rollback.checks import (
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
+from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
 from orchestrator.commands.upgrade.trial import facts
-from orchestrator.commands.upgrade.trial.plan import ReturningControlPlane, TrialRollback, rollback
+from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage

@@ -1,0 +1,315 @@
+"""The waves of an upgrade with kubeadm. Pure.
+
+Source: kubeadm's documentation, "Upgrading kubeadm clusters". On each node: install kubeadm, run `kubeadm upgrade`,
+drain, upgrade the kubelet, uncordon.
+
+The plan contains all steps of a node, even finished ones: their `decide` returns Done. Only fully upgraded workers are
+left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
+from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.proxy_server import ProxyServerParams
+from orchestrator.commands.upgrade.steps import KubeadmParams, KubeletParams
+from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_EXTRA_S, PACKAGE_S, SNAPSHOT_S
+from orchestrator.engine.plan import PlanBuilder, Step
+from orchestrator.errors import BadUsage
+from orchestrator.kube.versions import Stage, Version, minor
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.machines.add.plan import AddRequest
+from orchestrator.maintenance.machines.replace.plan import Replacement, replace_batch
+from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFilesParams
+from orchestrator.maintenance.packages.steps import InstallParams, PrefetchParams, RepositoryParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.system import plan as os_updates
+from orchestrator.maintenance.system.plan import HostTask
+
+KUBELET_PACKAGES = ("kubelet", "kubectl")
+ALL_PACKAGES = ("kubeadm", *KUBELET_PACKAGES)
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeNode:
+    """A node of the cluster, and what its upgrade depends on."""
+
+    name: str
+    control_plane: bool
+    etcd: bool = True  # the node has an etcd member
+    etcd_leader: bool = False
+    uses_own_api_server: bool = True  # its kubelet uses only the API server of the same host
+    upgrade: bool = True
+    at: Version | None = None  # the version of all components on the node; None if they differ
+    host: HostTask | None = None  # OS updates and a reboot, during the same drain
+    packages: bool = True  # its binaries come from packages
+    container: bool = False  # its host is a container
+    #: Version -> the binaries and images that a host without packages gets from this machine.
+    files: Mapping[Version, StageFilesParams] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class KubeadmSetup:
+    """What the plan needs to know about the cluster."""
+
+    nodes: Sequence[UpgradeNode]  # workers are upgraded in this order
+    configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
+    proxy_server: str = ""  # kube-proxy's API server URL, if that is on loopback
+    replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
+    trial_since: float | None = None  # when the trial began
+    #: Adds the steps that come first, such as those for an etcd that kubeadm does not manage.
+    add_first_steps: Callable[[PlanBuilder], None] = lambda _: None
+
+
+class KubeadmMethod(UpgradeMethod):
+    """Upgrades a cluster whose control plane runs as kubeadm's static pods."""
+
+    def __init__(self, setup: KubeadmSetup, options: UpgradeOptions) -> None:
+        names = [node.name for node in setup.nodes if node.control_plane]
+        super().__init__(PlanBuilder(plan=options.name), names, options)
+        self.setup = setup
+        self.nodes = {node.name: node for node in setup.nodes}
+        self.control_planes = [node for node in control_plane_order(setup.nodes) if node.upgrade]
+        #: Node -> its OS updates and reboot, while they are not in the plan yet.
+        self._os_work = {n.name: n.host for n in setup.nodes if n.upgrade and n.host and not n.host.idle}
+        # What the plan has done so far for the current version:
+        self._has_kubeadm: set[str] = set()
+        self._ran_kubeadm: set[str] = set()
+        self._upgraded_by: dict[str, str] = {}  # control plane node -> the ID of its `kubeadm upgrade`
+
+    def begin(self, path: Sequence[Stage]) -> None:
+        """Add the steps that the setup asks for."""
+        if path and not any(node.upgrade for node in self.setup.nodes) and not self.setup.replacements:
+            remedy = "pass node names, or none to upgrade all nodes"
+            raise BadUsage("no node is selected for the upgrade", remedy=remedy)
+        self.setup.add_first_steps(self.build)
+
+    def workers_behind(self, to: Version) -> list[str]:
+        """Leave out workers that an earlier run upgraded, so that they are not drained again."""
+        return [node.name for node in self.setup.nodes if not node.control_plane and node.upgrade and behind(node, to)]
+
+    def prepare(self, to: Version, workers: Sequence[str]) -> None:
+        """Take an etcd snapshot, and download packages and images."""
+        self._has_kubeadm, self._ran_kubeadm, self._upgraded_by = set(), set(), {}
+        upgraded = [*self.control_planes, *(self.nodes[name] for name in workers)]
+        if not upgraded:
+            return
+        member = next((node for node in self.control_planes if node.etcd), None)
+        lanes = []
+        for node in upgraded:
+            snapshot = self._snapshot(node, to) if node is member else []
+            lanes.append([*snapshot, *self._send_files(node, to), *self._download(node, to)])
+        # The other nodes may run addons, and need their images.
+        names = {node.name for node in upgraded}
+        lanes += [self._send_files(node, to) for node in self.setup.nodes if node.name not in names]
+        self.build.wave(*lanes)
+
+    def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
+        """Upgrade the static pods and the kubelet of each control plane node."""
+        early_workers = self._early(first_workers)
+        waiting_kubelets = []
+        for node in self.control_planes:
+            lane = [*self.check_first(node, to), *self.install_kubeadm(node, to)]
+            alongside = []
+            if early_workers and node is self.control_planes[-1]:
+                # Only once the new kubeadm is known to install here, and while it runs, do the first workers get it.
+                self.build.wave(lane)
+                lane = []
+                alongside = [self.install_kubeadm(worker, to) for worker in early_workers]
+            lane += self.run_kubeadm(node, to)
+            lane += self._settle_control_plane(node, to)
+            if self._kubelets_wait() and behind(node, to):
+                waiting_kubelets.append(node)
+            else:
+                lane += self._upgrade_kubelet(node, to)
+            self.build.wave(lane, *alongside)
+            self.pause("first-control-plane", node.name)
+        for node in waiting_kubelets:
+            self.build.wave([self.steps.baseline(node.name), *self._upgrade_kubelet(node, to)])
+        if self.control_planes:
+            self.pause("control-planes", self.control_planes[-1].name)
+
+    def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
+        """Upgrade the workers. Meanwhile, the next ones do everything that needs no drain."""
+        lanes = []
+        for node in (self.nodes[name] for name in workers):
+            lane = self.check_first(node, to)
+            lane += self.install_kubeadm(node, to)
+            lane += self.run_kubeadm(node, to)
+            lane += self._upgrade_kubelet(node, to)
+            lanes.append(lane)
+        lanes += [[*self.install_kubeadm(node, to), *self.run_kubeadm(node, to)] for node in self._early(next_workers)]
+        self.build.wave(*lanes)
+
+    def end(self, path: Sequence[Stage]) -> None:
+        """Update the OS of the nodes that the upgrade did not drain, then replace workers."""
+        steps = replace(self.steps, reason="operating system updates")
+        hosts = os_updates.in_order(self._os_work.values())
+        os_updates.download(steps, hosts, hosts)
+        os_updates.maintain(steps, hosts)
+        if self.setup.replacements:  # kubelets must not be newer than API servers, so this comes last
+            self._replace_workers(path[-1].to)
+
+    # ---- the steps of one node ----------------------------------------------------------------------------------
+
+    def check_first(self, node: UpgradeNode, to: Version) -> Steps:
+        """Record the cluster's health, which later checks compare with, and run the user's hook."""
+        steps: Steps = [self.steps.baseline(node.name)]
+        if node.control_plane:
+            steps.append(self.steps.gate(node.name, "before", "api", "etcd", version=str(to)))
+        return steps + self.before_hook(node.name)
+
+    def install_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
+        """Install the new kubeadm, unless an earlier wave does."""
+        if node.name in self._has_kubeadm:
+            return []
+        self._has_kubeadm.add(node.name)
+        steps: Steps = []
+        if node.packages:
+            steps.append(self.build.step(node.name, RepositoryParams(minor=minor(to)), FILE_S))
+        steps.append(self.build.step(node.name, InstallParams(version=str(to), packages=("kubeadm",)), PACKAGE_S))
+        return steps
+
+    def run_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
+        """Run `kubeadm upgrade`, unless an earlier wave does. On a worker, it upgrades the kubelet's configuration."""
+        # The kubelet reads the configuration when it starts. The old kubelet ignores new settings. Source: Kubernetes
+        # 1.36, `pkg/kubelet/kubeletconfig/util/codec`: v1beta1 falls back to lenient decoding.
+        if node.name in self._ran_kubeadm:
+            return []
+        self._ran_kubeadm.add(node.name)
+        timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
+        step = self.build.step(node.name, self.kubeadm_params(node, to), timeout_s)
+        if node.control_plane:
+            self._upgraded_by[node.name] = step.id
+        return [step]
+
+    def kubeadm_params(self, node: UpgradeNode, to: Version) -> KubeadmParams:
+        """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
+        accept = self.options.accept
+        if node.container and SYSTEM_VERIFICATION not in accept:
+            accept = (*accept, SYSTEM_VERIFICATION)
+        is_first = node.control_plane and not self._upgraded_by and not self._already_applied(to)
+        return KubeadmParams(
+            version=str(to),
+            mode="apply" if is_first else "node",
+            accept=accept,
+            options=self.options.options,
+            control_planes=self.steps.control_planes,
+            after=dict(self._upgraded_by),
+            kubeadm=self.build.latest(node.name, InstallParams),
+            close_connections=self.options.close_connections,
+            limit_s=self.options.kubeadm_timeout_s,
+            takes_out=node.control_plane,
+        )
+
+    def _snapshot(self, node: UpgradeNode, to: Version) -> Steps:
+        params = SnapshotParams(file=f"{self.options.name}-{to}.db", reason="pre-upgrade")
+        return [self.build.step(node.name, params, SNAPSHOT_S)]
+
+    def _send_files(self, node: UpgradeNode, to: Version) -> Steps:
+        return [self.build.step(node.name, node.files[to], STAGE_FILES_S)] if to in node.files else []
+
+    def _download(self, node: UpgradeNode, to: Version) -> Steps:
+        steps: Steps = []
+        if node.packages or node.control_plane:
+            params = PrefetchParams(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
+            steps.append(self.build.step(node.name, params, FETCH_S))
+        if behind(node, to) and node.name in self._os_work:
+            steps += os_updates.fetch(self.steps, self._os_work[node.name])
+        return steps
+
+    def _settle_control_plane(self, node: UpgradeNode, to: Version) -> Steps:
+        """Wait until the cluster has recovered from the restart of the node's static pods."""
+        name, version = node.name, str(to)
+        steps: Steps = []
+        if self.setup.proxy_server:
+            steps.append(self.build.step(name, ProxyServerParams(server=self.setup.proxy_server), FILE_S))
+        if self._kubelets_wait():
+            checks = ("components", "api", "etcd")
+            steps.append(self.steps.gate(name, "static-pods", *checks, version=version, lasting=True))
+        # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
+        drain = msgspec.to_builtins(self.options.flags)
+        steps.append(self.steps.gate(name, "followed", "leaders", "watches", version=version, drain=drain))
+        return steps
+
+    def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
+        """Drain the node, upgrade its kubelet and its OS, and put it back into service."""
+        name, version, steps = node.name, str(to), self.steps
+        tidy = self.build.step(name, TidyParams(), FILE_S)
+        if not behind(node, to):
+            return [tidy]
+        host = self._os_work.pop(name, HostTask(name, reboot=False))
+
+        def work(drain: Step[DrainParams]) -> Steps:
+            kubelet = KubeletParams(
+                version=version,
+                packages=KUBELET_PACKAGES,
+                control_planes=steps.control_planes,
+                after=dict(self._upgraded_by),
+                drain=drain.params,
+                drained=drain.id,
+                close_connections=self.options.close_connections,
+            )
+            return [
+                *os_updates.install(steps, host),
+                self.build.step(name, kubelet, PACKAGE_S),
+                *os_updates.reboot(steps, host),
+                # The first start of a new kubelet restarts the static pods again.
+                steps.gate(name, "upgraded", *steps.node_checks(name), version=version, lasting=node.control_plane),
+            ]
+
+        return [
+            *os_updates.install_in_service(steps, host),
+            *steps.out_of_service(name, work),
+            *self.after_hook(name),
+            steps.gate(name, "settled", *steps.pod_checks(name), version=version),
+            tidy,
+        ]
+
+    # ---- the order of the nodes ---------------------------------------------------------------------------------
+
+    def _kubelets_wait(self) -> bool:
+        """Return whether the control plane's kubelets wait for all API servers, because they may use any of them."""
+        # Source: "Version Skew Policy", kubelet.
+        return not all(node.uses_own_api_server for node in self.control_planes)
+
+    def _early(self, workers: Sequence[str]) -> list[UpgradeNode]:
+        """Return the workers that get kubeadm while other nodes are upgraded: none if a pause or a hook comes first."""
+        if self.pause_after or self.options.before:
+            return []
+        return [self.nodes[name] for name in workers]
+
+    def _already_applied(self, to: Version) -> bool:
+        """Return whether an earlier run finished `kubeadm upgrade apply`."""
+        # Then kubeadm's configuration has the new version. kubeadm writes it before addons and kubelet settings, so
+        # one control plane node has to be fully upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
+        # order of phases.
+        configuration = self.setup.configuration
+        has_version = bool(configuration) and with_version(configuration, str(to)) == configuration
+        return has_version and any(node.control_plane and not behind(node, to) for node in self.setup.nodes)
+
+    def _replace_workers(self, to: Version) -> None:
+        """Replace workers with new machines, `--max-unavailable` at a time."""
+        replacements, size = self.setup.replacements, self.options.max_unavailable
+        request = AddRequest(str(to), self.steps.control_planes, accept=self.options.accept)
+        for start in range(0, len(replacements), size):
+            batch = replacements[start : start + size]
+            replace_batch(self.steps, batch, self.options.machines, request)
+            self.pause("first-worker", batch[0].new.name)
+
+
+def behind(node: UpgradeNode, to: Version) -> bool:
+    """Return whether a component of the node is older than `to`."""
+    return node.at is None or node.at < to
+
+
+def control_plane_order(nodes: Sequence[UpgradeNode]) -> tuple[UpgradeNode, ...]:
+    """Return the control plane nodes in upgrade order: the etcd leader comes last."""
+    return tuple(sorted((node for node in nodes if node.control_plane), key=lambda node: node.etcd_leader))

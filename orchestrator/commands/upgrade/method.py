@@ -1,0 +1,76 @@
+"""What the methods of an upgrade have in common: kubeadm, a trial, and systemd services. Pure."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Any
+
+from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.engine.plan import PlanBuilder, Step
+from orchestrator.kube.versions import Stage, Version
+from orchestrator.maintenance.rolling.hooks import HookParams, PauseParams
+from orchestrator.maintenance.rolling.plan import PATCH_S, MaintenanceSteps
+
+Steps = list[Step[Any]]
+
+
+class UpgradeMethod(ABC):
+    """Adds the waves that install a version. `plan.upgrade` decides in which order they are added.
+
+    A step belongs to the wave that is added next, so create steps only right before their wave.
+    """
+
+    def __init__(self, build: PlanBuilder, control_planes: Sequence[str], options: UpgradeOptions) -> None:
+        self.build = build
+        self.options = options
+        self.steps = MaintenanceSteps(build, tuple(control_planes), options, reason="Kubernetes upgrade")
+        self.pause_after = options.pause_after  # "" once the pause is in the plan
+
+    def title(self, path: Sequence[Stage]) -> str:
+        """Return the title of the plan."""
+        return f"upgrade to {path[-1].to}" if path else "upgrade"
+
+    @abstractmethod
+    def begin(self, path: Sequence[Stage]) -> None:
+        """Add what comes before the first version of Kubernetes, such as the upgrade of an external etcd."""
+
+    @abstractmethod
+    def workers_behind(self, to: Version) -> list[str]:
+        """Return the selected workers that need this version, in the order of their upgrade."""
+
+    @abstractmethod
+    def prepare(self, to: Version, workers: Sequence[str]) -> None:
+        """Back up etcd, and bring the version to the hosts while all nodes are in service."""
+
+    @abstractmethod
+    def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
+        """Upgrade the control plane nodes one at a time. `first_workers` come next."""
+
+    @abstractmethod
+    def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
+        """Upgrade some workers at the same time."""
+
+    @abstractmethod
+    def end(self, path: Sequence[Stage]) -> None:
+        """Add what comes after the last version."""
+
+    def pause(self, after: str, node: str) -> None:
+        """Add the pause that the user asked for, if this is its stage and the plan has none yet."""
+        if self.pause_after == after:
+            self.pause_after = ""
+            self.build.add(node, PauseParams(why=f"after the {after.replace('-', ' ')}"), None)
+
+    def before_hook(self, node: str) -> Steps:
+        """Run the user's `--before-node` command, if there is one."""
+        return self._hook(node, "before", self.options.before)
+
+    def after_hook(self, node: str) -> Steps:
+        """Run the user's `--after-node` command, if there is one."""
+        return self._hook(node, "after", self.options.after)
+
+    def _hook(self, node: str, when: str, hook: HookCommand | None) -> Steps:
+        if hook is None:
+            return []
+        params = HookParams(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
+        return [self.build.step(node, params, hook.timeout_s + PATCH_S, f":{when}")]

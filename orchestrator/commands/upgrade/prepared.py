@@ -1,0 +1,52 @@
+"""An upgrade that is planned and checked, and has not started."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from orchestrator.cluster.facts.emulation import Trial
+from orchestrator.commands.upgrade.options import TrialPhase
+from orchestrator.commands.upgrade.schema import TriedData
+from orchestrator.commands.upgrade.services.facts import PlacedService
+from orchestrator.commands.upgrade.signing_key.steps import SigningKeyParams
+from orchestrator.engine.plan import Plan
+from orchestrator.kube.versions import UpgradePath, Version
+from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.system.command import HostWork
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedUpgrade:
+    """The plan of an upgrade, with the findings of the preflight checks."""
+
+    current: Version  # the version of the oldest API server
+    hops: UpgradePath
+    findings: tuple[Finding, ...]  # all findings, worst first; `unaccepted` has those that block the upgrade
+    unaccepted: tuple[Finding, ...]
+    accepted: tuple[str, ...]
+    strategy: str  # if `auto` chose it, `why` has the reason
+    why: str
+    plan: Plan
+    #: If there is nothing to do: unselected nodes that are older than `current`, with their versions.
+    behind: tuple[str, ...] = ()
+    work: HostWork = field(default_factory=HostWork)  # OS updates and reboots
+    services: tuple[PlacedService, ...] = ()  # the components that run as systemd services
+    etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
+    trial: Trial | None = None  # the trial in progress
+    phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
+    tried_data: tuple[TriedData, ...] = ()  # the results of the data check
+
+    @property
+    def renews_keys(self) -> bool:
+        """Whether the plan renews the package repository's signing key on a host."""
+        return any(self.plan.steps_of(SigningKeyParams))
+
+    @property
+    def idle(self) -> bool:
+        """Whether there is nothing to do."""
+        return not self.hops and not self.etcd and self.work.idle and not self.renews_keys
+
+    @property
+    def blocked_by_trial(self) -> bool:
+        """Whether a trial has to end before this upgrade can start."""
+        return self.trial is not None and not self.phase

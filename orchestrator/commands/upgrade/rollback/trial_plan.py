@@ -1,0 +1,81 @@
+"""The plan that rolls back a trial. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from orchestrator.commands.upgrade.rollback.plan import KIND
+from orchestrator.commands.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
+from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
+from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
+from orchestrator.engine.plan import Plan, PlanBuilder, Step
+from orchestrator.kube.versions import minor
+from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.packages.steps import PrefetchParams, RepositoryParams
+from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
+
+
+@dataclass(frozen=True, slots=True)
+class TrialRollback:
+    """The parameters of a trial's rollback."""
+
+    name: str  # the name of the plan
+    control_planes: tuple[str, ...]  # all of them, even those that are not rolled back
+    returning: tuple[ReturningControlPlane, ...]  # in order
+    member: str  # the node that takes the etcd snapshot; "" if none can
+    ends: bool  # the trial is over afterwards
+    detour: bool = False  # redirect new connections while an API server restarts
+    keep_settings: bool = False  # the old version keeps the settings of the current manifests
+
+
+def rollback(request: TrialRollback) -> Plan:
+    """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they are not touched."""
+    build, returning = PlanBuilder(plan=request.name), request.returning
+
+    def prepare(node: ReturningControlPlane) -> Iterator[Step[Any]]:
+        if node.name == request.member:
+            yield build.step(node.name, SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S)
+        if node.lacks_images:
+            images = PrefetchParams(version=str(node.version), packages=("kubeadm",), images=True)
+            yield build.step(node.name, images, FETCH_S)
+
+    def static_pods(node: ReturningControlPlane, back: tuple[str, ...]) -> Iterator[Step[Any]]:
+        version = str(node.version)
+        manifests = StaticPodsParams(
+            version=version,
+            manifests=node.manifests,
+            data="",
+            etcd="",
+            control_planes=request.control_planes,
+            detour=request.detour,
+            keep_settings=request.keep_settings,
+            uncopied=node.uncopied,
+            address=node.address,
+            provider=node.provider,
+        )
+        yield build.step(node.name, manifests, KUBEADM_S)
+        # Only rolled-back API servers have to respond: the new version may be broken on the others.
+        gate = GateParams(
+            checks=("components", "api"), version=version, control_planes=back, lasts_s=LASTS_S, noted="", rollback=True
+        )
+        yield build.step(node.name, gate, GATE_S, ":back")
+
+    def kubeadm(node: ReturningControlPlane) -> Iterator[Step[Any]]:
+        if node.packages:
+            yield build.step(node.name, RepositoryParams(minor=minor(node.version)), FILE_S)
+        yield build.step(node.name, DowngradeParams(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
+        yield build.step(node.name, TidyParams(), FILE_S)
+
+    build.wave(*map(prepare, returning))
+    for done, node in enumerate(returning, start=1):
+        if node.manifests or node.uncopied:
+            build.wave(static_pods(node, tuple(each.name for each in returning[:done])))
+    version = min(node.version for node in returning)
+    if request.ends:
+        build.add(returning[0].name, KubeadmSettingsParams(version=str(version)), FILE_S)
+    build.wave(*map(kubeadm, returning))  # last, so that a repository outage cannot block the rollback
+    return build.plan(KIND, f"roll back the trial to {version}")
