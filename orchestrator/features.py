@@ -1,4 +1,4 @@
-"""All features, and what each declares about itself in the `feature.py` of its directory.
+"""What each command declares about itself in the `feature.py` of its directory.
 
 Every start reads the declarations, so they import nothing heavy. They name functions as `module:function`, with the
 module below `orchestrator`.
@@ -9,49 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import cache
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from pathlib import Path
+from pkgutil import iter_modules
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from orchestrator.engine import runner
-
-#: As names, so that declarations can be read without the engine.
-Tools: TypeAlias = "runner.Tools"
-Actions: TypeAlias = "tuple[runner.Action[Any, Any], ...]"
-
-#: The directories of the features, in the order of the help. Nested ones only have subcommands.
-DIRECTORIES = (
-    "status",
-    "forecast",
-    "drain",
-    "node",
-    "node.add",
-    "node.remove",
-    "node.lost",
-    "node.replace",
-    "upgrade",
-    "os_upgrade",
-    "cluster",
-    "certificates",
-    "etcd.backup",
-    "etcd.drill",
-    "etcd.restore",
-    "etcd.rebuild",
-    "etcd.replace_member",
-    "etcd",
-    "resources",
-    "resources.export",
-    "resources.list",
-    "resources.diff",
-    "resources.restore",
-    "play",
-    "rehearse",
-    "schedule",
-    "runs",
-    "hosts",
-    "config",
-)
+    from collections.abc import Iterator, Mapping
 
 
 class Command(NamedTuple):
@@ -116,20 +79,13 @@ class Feature:
 
     commands: tuple[Command, ...] = ()
     permissions: Mapping[str, tuple[Rule, ...]] = field(default_factory=dict)  # first word of a command -> its needs
-    #: Kind of step -> its label. Never change a kind: it is in journals on users' disks.
-    steps: Mapping[str, str] = field(default_factory=dict)
-    doing: Mapping[str, str] = field(default_factory=dict)  # the label before a node's name, such as `draining`
-    marked: frozenset[str] = frozenset()  # steps whose label includes the mark in their ID, such as `restart etcd`
-    quick: frozenset[str] = frozenset()  # instant steps: a run of only these prints no duration
-    actions: Callable[[Tools], Actions] | None = None  # creates the actions of these steps
     runs: Mapping[str, Run] = field(default_factory=dict)  # kind of run -> what is special about it
 
 
-def features(*, nested: bool = True) -> Iterator[Feature]:
-    """Import and yield the declarations of features one by one; without `nested`, skip the nested ones."""
-    for directory in DIRECTORIES:
-        if nested or "." not in directory:
-            yield import_module(f"orchestrator.commands.{directory}.feature").FEATURE
+def features() -> Iterator[Feature]:
+    """Yield the declaration of each directory in `commands`."""
+    for directory in sorted(module.name for module in iter_modules([str(Path(__file__).parent / "commands")])):
+        yield import_module(f"orchestrator.commands.{directory}.feature").FEATURE
 
 
 def load(name: str) -> Any:

@@ -8,17 +8,16 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
-from orchestrator import registry
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.node_lock import FilteredSink, NodeLock, hold_api_lock_too
-from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine import runs
+from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.lease import Lease, LeaseStore
 from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
-from orchestrator.engine.runner import Action, Preview, execute, preview, with_typed_params
+from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import Interrupted, OrchestratorError, Refused
 from orchestrator.features import load, run_kind
@@ -51,9 +50,9 @@ class App(Connection):
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
 
     @cached_property
-    def actions(self) -> Mapping[str, Action[ClusterReader, ClusterWriter]]:
+    def actions(self) -> Mapping[str, Action]:
         """Return every action by its name."""
-        return registry.actions(self.clock, quiet=self.settings.quiet)
+        return Actions(Tools(self.clock, quiet=self.settings.quiet))
 
     @property
     def cluster_label(self) -> str:

@@ -121,7 +121,7 @@ class _Commands(Mapping[str, Any]):
 
 def _below(group: str) -> Iterator[Command]:
     """Yield the commands of a group; "" is the program."""
-    commands = (command for feature in features(nested=bool(group)) for command in feature.commands)
+    commands = (command for feature in features() for command in feature.commands)
     return (command for command in commands if command.name.rpartition(" ")[0] == group)
 
 

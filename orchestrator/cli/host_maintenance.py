@@ -22,7 +22,7 @@ from orchestrator.kube.durations import duration
 from orchestrator.maintenance import findings as maintenance_findings
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import accept_flags, finding_list, findings_text, refusal
-from orchestrator.maintenance.health.soak import SoakParams
+from orchestrator.maintenance.health.soak_steps import Soak
 from orchestrator.maintenance.machines.add.command import check_accepted
 from orchestrator.maintenance.rolling.durations import durations, estimated_duration, step_name
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
@@ -30,7 +30,7 @@ from orchestrator.maintenance.system import command as maintenance
 from orchestrator.maintenance.system import output as report
 from orchestrator.maintenance.system.options import HostOptions, SystemOptions
 from orchestrator.maintenance.system.readiness import ACCEPTABLE
-from orchestrator.maintenance.system.reboot_steps import RebootParams
+from orchestrator.maintenance.system.reboot_steps import Reboot
 from orchestrator.operations import App, RunOutcome
 from orchestrator.text import names
 
@@ -49,7 +49,7 @@ Canary = Annotated[
         help="Finish this many nodes before starting on the rest.",
     ),
 ]  # fmt: skip
-Soak = Annotated[
+SoakTime = Annotated[
     str,
     typer.Option(
         "--soak", metavar="DURATION", rich_help_panel=STRATEGY_PANEL,
@@ -69,7 +69,7 @@ class MaintenanceFlags:
 
     max_unavailable: MaxUnavailable = 1
     canary: Canary = 0
-    soak: Soak = "0"
+    soak: SoakTime = "0"
     reboot_timeout: RebootTimeout = "20m"
     accept: Accept = None
     metrics_file: MetricsFile = None
@@ -140,7 +140,7 @@ def maintain_hosts(
         log(findings)
     if prepared.why:
         log(f"Using strategy {prepared.strategy}: {prepared.why}")
-    took |= {(step_name(step), step.node): soak_s for step in prepared.plan.steps_of(SoakParams)}
+    took |= {(step_name(step), step.node): soak_s for step in prepared.plan.steps_of(Soak.Params)}
     summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
@@ -163,5 +163,5 @@ def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome) -> str
     if not outcome.run:
         return ""
     applied = journal.read(runs.directory(outcome.run)).previous
-    rebooted = {step.node for step in outcome.plan.steps_of(RebootParams) if step.id in applied}
+    rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
     return f"{report.result(work, rebooted, outcome.took_s)}\nReport: {perform.report_command(outcome)}"

@@ -10,6 +10,8 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from orchestrator.output import API_VERSION
 from orchestrator.output.text import folded, in_colour, room
 
@@ -88,7 +90,6 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
         return
     import json  # noqa: PLC0415  help texts need none of these
 
-    import msgspec  # noqa: PLC0415
     import yaml  # noqa: PLC0415
 
     values = {"apiVersion": API_VERSION, **msgspec.to_builtins(document)}

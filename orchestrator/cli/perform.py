@@ -14,11 +14,12 @@ from orchestrator.cli.options import Output
 from orchestrator.cli.output import say, show, write_stderr
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
+from orchestrator.engine.actions import action_type
 from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Done, Plan, display_title
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError, Refused
-from orchestrator.features import features, load, run_kind
+from orchestrator.features import load, run_kind
 from orchestrator.kube.protocols import Denied, EvictionAnswer
 from orchestrator.maintenance.undo import aligned, next_commands
 from orchestrator.operations import App, RunOutcome
@@ -206,8 +207,8 @@ def undo_command(outcome: RunOutcome) -> suggest.Suggestion:
 
 def _say_duration(outcome: RunOutcome) -> None:
     """Say how long a run took, unless it only had instant steps such as a cordon."""
-    quick = {action for feature in features() for action in feature.quick}
-    if outcome.run and any(step.action not in quick for step in outcome.plan.steps()):
+    kinds = (action_type(step.action) for step in outcome.plan.steps())
+    if outcome.run and not all(kind and kind.quick for kind in kinds):
         say(f"Finished in {elapsed(outcome.took_s)}. Report: {report_command(outcome)}")
 
 

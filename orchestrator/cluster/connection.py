@@ -16,7 +16,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event, Sink, report_retries
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.lease import locked
-from orchestrator.engine.plan import Params, Plan
+from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
 from orchestrator.kube.kubeconfig import reaching
@@ -249,7 +249,7 @@ class Connection:
             self.settings = replace(self.settings, ssh=True)
         if run.meta.get("window") and not self.settings.window:
             self.settings = replace(self.settings, window=run.meta["window"])
-        steps = [step.read(Params) for step in run.plan.steps()]
+        steps = [step.read(StepParams) for step in run.plan.steps()]
         without_api = any(s.params.without_api for s in steps)
         try:
             self._open_session(without_api=without_api, had_server=run.meta.get("server") != "")

@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from orchestrator import child_process, suggest
-from orchestrator.engine.plan import Facts, Plan, Previous
+from orchestrator.engine.plan import Plan, Previous, StoredFacts
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
 from orchestrator.paths import fsync_directory, fsync_file
 
@@ -119,7 +119,7 @@ def _parse(records: list[Record]) -> Contents:
     if head["format"] != FORMAT:
         raise ValueError(f"its format is {head['format']}, this version reads {FORMAT}")
     meta, last = dict(head["meta"]), ""
-    previous: dict[str, Facts] = {}
+    previous: dict[str, StoredFacts] = {}
     done: set[str] = set()
     began: dict[str, float] = {}
     durations: dict[str, float] = {}
@@ -173,7 +173,7 @@ class Journal:
         self._wall = wall
         self._write = write
         self._mutex = threading.Lock()
-        self._previous: dict[str, Facts] = {}
+        self._previous: dict[str, StoredFacts] = {}
         self._done: set[str] = set()
         self._lock = _lock(directory)
         try:
@@ -256,7 +256,7 @@ class Journal:
         with self._mutex:
             return frozenset(self._done)
 
-    def started(self, step: str, before: Facts) -> None:
+    def started(self, step: str, before: StoredFacts) -> None:
         """Record that a step is about to change something. Only the first facts of each step are kept."""
         with self._mutex:
             if step in self._previous:

@@ -16,23 +16,23 @@ import msgspec
 
 from orchestrator.errors import FactUnreadable
 
-#: What an action's `probe` read, as JSON values, so that the journal can store them.
-Facts = Mapping[str, Any]
+#: The facts of a step as the journal stores them. `recorded` gives them their type back.
+StoredFacts = Mapping[str, Any]
 #: Step id -> the facts before this run first applied the step.
-Previous = Mapping[str, Facts]
+Previous = Mapping[str, StoredFacts]
 
 #: Version of the JSON form. Plans of other versions are refused.
 FORMAT = 1
 
 
-class Params(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The parameters of one kind of step, as the journal stores them.
 
     Fields with their default value are left out of the JSON form, so a later version can add fields. A default must be
     None, a boolean, "" or (): msgspec recognizes no others.
     """
 
-    #: The name of the step, as `noun.verb`. Never change a name: it is in journals on users' disks.
+    #: The name of the action that has these parameters.
     ACTION: ClassVar[str]
     #: Where the run's lock is: `api`, `host` (the disk of a control plane node, for runs that stop the API server or
     #: make it read-only) or `both`.
@@ -68,8 +68,26 @@ class Params(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return bool(self.only_if) and not previous.get(self.only_if, {}).get("needed", True)
 
 
-P = TypeVar("P", bound=Params)
-K = TypeVar("K", bound=Params)
+class StepFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """What an action's `probe` reads. The journal stores them, so never rename a field that `recorded` reads."""
+
+
+F = TypeVar("F", bound=StepFacts)
+P = TypeVar("P", bound=StepParams)
+K = TypeVar("K", bound=StepParams)
+
+
+def recorded(previous: Previous, step_id: str, kind: type[F]) -> F | None:
+    """Return the facts from before the run first applied a step; None if the step has not started."""
+    return read_facts(previous[step_id], kind) if step_id in previous else None
+
+
+def read_facts(stored: StoredFacts, kind: type[F]) -> F:
+    """Give stored facts their type. Every field needs a default, because older releases may not have stored it."""
+    try:
+        return msgspec.convert({**msgspec.to_builtins(kind()), **stored}, kind)
+    except msgspec.ValidationError as err:
+        raise FactUnreadable(f"the journal is damaged: {err}", remedy="start a new run") from err
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,18 +148,18 @@ class Plan:
     @property
     def of_run(self) -> str:
         """The run that this plan undoes; "" if the plan is not an undo."""
-        return next((run for step in self.steps() if (run := step.read(Params).params.of_run)), "")
+        return next((run for step in self.steps() if (run := step.read(StepParams).params.of_run)), "")
 
     @property
     def control_planes(self) -> tuple[str, ...]:
         """The names of all control plane nodes, if a step recorded them."""
-        return next((names for step in self.steps() if (names := step.read(Params).params.control_planes)), ())
+        return next((names for step in self.steps() if (names := step.read(StepParams).params.control_planes)), ())
 
     def steps_of(self, kind: type[P]) -> Iterator[Step[P]]:
         """Return the steps of one kind, with typed parameters."""
         return (step.read(kind) for step in self.steps() if step.action == kind.ACTION)
 
-    def read(self, kinds: Mapping[str, type[Params]]) -> Plan:
+    def read(self, kinds: Mapping[str, type[StepParams]]) -> Plan:
         """Return the plan with typed parameters in all steps. `kinds` has the type for each action."""
         for step in self.steps():
             if step.action not in kinds:
@@ -203,7 +221,7 @@ class PlanBuilder:
         step_id = self._latest[node, action] = f"{len(self.waves)}/{node}/{action}{mark}"
         return Step(step_id, action, node, msgspec.structs.replace(params, **common), timeout_s)
 
-    def latest(self, node: str, kind: type[Params]) -> str:
+    def latest(self, node: str, kind: type[StepParams]) -> str:
         """Return the id of the node's latest step of a kind; "" if there is none."""
         return self._latest.get((node, kind.ACTION), "")
 
@@ -212,7 +230,7 @@ class PlanBuilder:
         filled = (tuple(lane) for lane in lanes)
         self.waves.append(Wave(tuple(Lane(steps[0].node, steps) for steps in filled if steps)))
 
-    def add(self, node: str, params: Params, timeout_s: float | None) -> str:
+    def add(self, node: str, params: StepParams, timeout_s: float | None) -> str:
         """Add a wave with one step. Return the step's id."""
         step = self.step(node, params, timeout_s)
         self.wave([step])

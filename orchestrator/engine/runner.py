@@ -7,6 +7,7 @@ order, the lanes of a wave in parallel, and the steps of a lane in order. For ea
 2. Its `decide` compares the facts with the step's goal: Done, Needed or Blocked.
 3. If the step is needed, the journal stores the facts, and only then `apply` changes the cluster.
 4. `probe` and `decide` run again until the answer is Done. Then the journal marks the step as finished.
+   A `RunOnce` step is finished when its `apply` returns.
 
 A resumed run does the same with the steps that are not finished. `apply` may therefore run twice for the same step.
 """
@@ -18,24 +19,32 @@ from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any
+
+import msgspec
 
 from orchestrator import suggest
 from orchestrator.engine import retry, runs
+from orchestrator.engine.actions import Action, RunOnce, StepContext, Wait
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink, failure_fields
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.lease import Lease, LeaseStore, in_thread
-from orchestrator.engine.parallel import Workers, run_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Lane, Needed, Params, Plan, Previous, Step, Wave
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Lane,
+    Needed,
+    Plan,
+    Step,
+    StepFacts,
+    Wave,
+)
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
 from orchestrator.text import elapsed
-
-V = TypeVar("V")
-H = TypeVar("H")
-V_contra = TypeVar("V_contra", contravariant=True)
-H_contra = TypeVar("H_contra", contravariant=True)
 
 #: The most lanes that run in parallel. Each has its own connection to the API server.
 LANES = 16
@@ -51,65 +60,6 @@ IF_NEEDED = "only if it turns out to be needed"
 
 
 @dataclass(frozen=True, slots=True)
-class StepContext:
-    """What `apply` gets besides the step and its facts."""
-
-    run: str  # the run's id
-    step: Step[Any]
-    deadline: float | None  # on `clock.now()`; None for no limit
-    clock: Clock
-    #: Reports an event with the fields `run`, `node`, `step` and `action`; `level=` sets the level.
-    emit: Callable[..., None]
-    #: Call this before each change. Raises LeaseLost, or Interrupted after the second request to stop.
-    guard: Callable[[], None]
-    before: Facts = field(default_factory=dict)  # the facts before this run first applied the step
-    #: Like `guard`, but also stops at the first request. Call this instead while the step has changed nothing yet, or
-    #: can be interrupted safely.
-    waiting: Callable[[], None] = lambda: None
-    #: Returns whether the operator asked to stop. A step with many changes then starts no more of them, waits for those
-    #: that have begun, and calls `waiting`.
-    stopping: Callable[[], bool] = lambda: False
-    #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
-    terminated: Callable[[], bool] = lambda: False
-
-
-@dataclass(frozen=True, slots=True)
-class Tools:
-    """What the actions of one process are created with."""
-
-    clock: Clock
-    make_workers: Callable[[int], Workers]  # makes the threads of a drain
-    quiet: bool = False  # the steps of a playbook print nothing on success
-
-
-class Action(Protocol[V_contra, H_contra]):
-    """The implementation of one kind of step.
-
-    An action that only waits, and changes nothing, can have an attribute `only_waits = True`. Such a step stops at the
-    first request to stop. In a preview it decides without facts, because what it waits for does not exist yet.
-
-    An action that creates the host of its node can have an attribute `creates_host = True`. If such a step is needed, a
-    preview cannot probe the later steps of the node, and assumes that they are needed.
-
-    An action whose outcome depends on the other steps can have a method `probe_in_plan(reader, step, plan)`. A preview
-    calls it instead of `probe`.
-    """
-
-    @property
-    def params(self) -> type[Params]:
-        """The type of the step's parameters."""
-
-    def probe(self, reader: V_contra, step: Step[Any]) -> Facts:
-        """Read the facts that `decide` needs."""
-
-    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
-        """Compare the facts with the step's goal. Pure."""
-
-    def apply(self, writer: H_contra, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        """Change the cluster towards the goal. Must be safe to repeat."""
-
-
-@dataclass(frozen=True, slots=True)
 class Preview:
     """The decision about a step before anything is changed."""
 
@@ -117,56 +67,50 @@ class Preview:
     decision: Decision
 
 
-def preview(plan: Plan, reader: V, actions: Mapping[str, Action[V, Any]]) -> tuple[Preview, ...]:
+def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[Preview, ...]:
     """Decide every step as the cluster is now. `reader` can only read."""
     steps: dict[str, list[Step[Any]]] = {}
     for step in plan.steps():
         steps.setdefault(step.node, []).append(step)
 
-    def probe_node(node: str) -> dict[str, Facts]:
-        known: dict[str, Facts] = {}
+    def decide_node(node: str) -> dict[str, Decision]:
+        decisions: dict[str, Decision] = {}
+        has_host = True
         for step in steps[node]:
             action = actions[step.action]
-            known[step.id] = _probe_for_preview(action, reader, step, plan)
-            creates = getattr(action, "creates_host", False)
-            if creates and isinstance(action.decide(known[step.id], step, {}), Needed):
-                break
-        return known
+            if step.params.only_if:
+                decisions[step.id] = Needed(IF_NEEDED)
+            elif not has_host:
+                decisions[step.id] = Needed("once its machine exists")
+            elif isinstance(action, Wait) and (waits_for := action.describe(step)):
+                decisions[step.id] = Needed(waits_for)
+            else:
+                decisions[step.id] = action.decide(action.probe_in_plan(reader, step, plan), step, {})
+                has_host = not (action.creates_host and isinstance(decisions[step.id], Needed))
+        return decisions
 
-    facts = run_all(steps, probe_node)
+    by_node = run_all(steps, decide_node)
     needed: set[str] = set()
     previews: list[Preview] = []
     for step in plan.steps():
-        if step.params.only_if:
-            previews.append(Preview(step, Needed(IF_NEEDED)))
-            continue
-        decision: Decision = Needed("once its machine exists")
-        if step.id in facts[step.node]:
-            decision = actions[step.action].decide(facts[step.node][step.id], step, {})
+        decision = by_node[step.node][step.id]
         if isinstance(decision, Blocked) and decision.until in needed:
             decision = Needed(decision.then or decision.why)
-        if isinstance(decision, Needed):
+        if isinstance(decision, Needed) and not step.params.only_if:
             needed.add(step.id)
         previews.append(Preview(step, decision))
     return tuple(previews)
 
 
-def _probe_for_preview(action: Action[V, Any], reader: V, step: Step[Any], plan: Plan) -> Facts:
-    if getattr(action, "only_waits", False) or step.params.only_if:
-        return {}
-    probe_in_plan: Callable[..., Facts] | None = getattr(action, "probe_in_plan", None)
-    return probe_in_plan(reader, step, plan) if probe_in_plan else action.probe(reader, step)
-
-
-def with_typed_params(plan: Plan, actions: Mapping[str, Action[Any, Any]]) -> Plan:
+def with_typed_params(plan: Plan, actions: Mapping[str, Action]) -> Plan:
     """Return the plan with typed parameters in all steps. Only the actions of these steps are looked up."""
-    return plan.read({step.action: actions[step.action].params for step in plan.steps() if step.action in actions})
+    return plan.read({step.action: actions[step.action].Params for step in plan.steps() if step.action in actions})
 
 
 def execute(  # noqa: PLR0913  takes the lock itself, so that no command can forget the lock
     plan: Plan,
-    writer: H,
-    actions: Mapping[str, Action[H, H]],
+    writer: object,
+    actions: Mapping[str, Action],
     *,
     journal: Journal,
     leases: LeaseStore,
@@ -259,12 +203,12 @@ class _Failure:
 
 
 @dataclass(slots=True)
-class _Run(Generic[H]):
+class _Run:
     """One execution of a plan."""
 
     plan: Plan
-    writer: H
-    actions: Mapping[str, Action[H, H]]
+    writer: object
+    actions: Mapping[str, Action]
     journal: Journal
     clock: Clock
     sink: Sink
@@ -412,7 +356,7 @@ class _Run(Generic[H]):
         if isinstance(decision, Blocked):
             return decision
         interrupted = step.id in self.journal.previous and step.id not in self.journal.done
-        self.journal.started(step.id, facts)
+        self.journal.started(step.id, msgspec.to_builtins(facts))
         if isinstance(decision, Needed):
             self.emit_step(step, "step.started", why=decision.why)
             self.stop.running[step.id] = step
@@ -428,10 +372,10 @@ class _Run(Generic[H]):
         self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - began, 3), why=decision.why)
         return None
 
-    def _reach_goal(self, step: Step[Any], action: Action[H, H], facts: Facts, began: float) -> Decision:
+    def _reach_goal(self, step: Step[Any], action: Action, facts: StepFacts, began: float) -> Decision:
         """Apply the step, then probe until the step is Done. Apply again if `decide` says so."""
         deadline = None if step.timeout_s is None else began + step.timeout_s
-        only_waits = getattr(action, "only_waits", False)
+        only_waits = isinstance(action, Wait)
         guard = partial(self._guard, deadline, finish_first=not only_waits)
         context = StepContext(
             self.journal.run, step, deadline, self.clock, partial(self.emit_step, step), guard,
@@ -441,6 +385,8 @@ class _Run(Generic[H]):
             terminated=lambda: self.stop.terminated,
         )  # fmt: skip
         self._apply(action, facts, context)
+        if isinstance(action, RunOnce):
+            return Done(action.result(facts, step))
         last_why, reported_at = "", began
 
         def check() -> Decision:
@@ -478,7 +424,7 @@ class _Run(Generic[H]):
             )
         return decision
 
-    def _apply(self, action: Action[H, H], facts: Facts, context: StepContext) -> None:
+    def _apply(self, action: Action, facts: StepFacts, context: StepContext) -> None:
         self._check_hard_stop()
         self.lease.confirm(context.deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
         action.apply(self.writer, context.step, facts, context)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import StepContext
 
 #: The pause between two checks grows from the first value to the second, so short waits end promptly.
 FIRST_PAUSE_S, PAUSE_S = 0.25, 2.0

@@ -9,10 +9,10 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any, TextIO
 
+from orchestrator.engine.actions import action_type
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
-from orchestrator.features import features
 from orchestrator.output.pace import Pace
 from orchestrator.output.progress import API_DOWN, RunProgress, position
 from orchestrator.output.text import count, folded, in_colour, room
@@ -140,15 +140,16 @@ def line_of(event: Event) -> str:
 
 def verb(action: str, step: str = "") -> str:
     """Return the label of an action. `step` is the ID of a step."""
-    feature = next((feature for feature in features() if action in feature.steps), None)
-    if feature is None:
+    kind = action_type(action)
+    if kind is None:
         return action
-    mark = step.rpartition("/")[2].partition(":")[2] if action in feature.marked else ""
-    return f"{feature.steps[action]} {mark.replace(',', ', ')}".rstrip()
+    mark = step.rpartition("/")[2].partition(":")[2] if kind.label_has_mark else ""
+    return f"{kind.label} {mark.replace(',', ', ')}".rstrip()
 
 
 def _ongoing(action: str) -> str:
-    return next((feature.doing[action] for feature in features() if action in feature.doing), "")
+    kind = action_type(action)
+    return kind.doing if kind else ""
 
 
 def doing(action: str, node: str) -> str:

@@ -3,7 +3,7 @@
 import threading
 from collections import Counter
 
-from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Params, Plan, Step, Wave
+from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Step, StepParams, Wave
 
 #: More than any test needs.
 LOOKS = 10_000
@@ -76,7 +76,7 @@ class RoomHands(RoomView):
             room.done[step] = room.clock.now() + room.shows_after_s.get(step, 0.0)
 
 
-class DeedParams(Params):
+class DeedParams(StepParams):
     """Nothing of its own."""
 
     ACTION = "deed.do"

@@ -29,7 +29,7 @@ from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnauthorized, HostUnreachable
 from orchestrator.kube import model
 from orchestrator.maintenance.etcd.queries import ETCD
-from orchestrator.maintenance.rolling.hooks import CLEAR
+from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.operations import App
 from orchestrator.shell import script
 from tests.fakes.crash import Crash

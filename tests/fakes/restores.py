@@ -1,7 +1,7 @@
 """Restore plans, with defaults for what a test does not care about."""
 
 from orchestrator.commands.etcd.restore import plan as planner
-from orchestrator.commands.etcd.restore.steps import CompareParams, StageParams
+from orchestrator.commands.etcd.restore.steps import CompareStates, StageData
 
 
 def restore_plan(
@@ -17,11 +17,11 @@ def restore_plan(
     **compared,
 ):
     """A plan that restores a snapshot of the cluster prod."""
-    stage = StageParams(
+    stage = StageData.Params(
         plan="restore-1", cluster_name="prod", file=file, cluster=planner.initial_cluster(planes), token="t", bump=bump,
         trailer=True, target=target,
     )  # fmt: skip
     before = "restore-1-before.db" if source else ""
     known = {"trailer": True, "shown": (), "dead": (), **compared}
-    comparison = CompareParams(before=before, file=file, snapshot=snapshot, **known)
+    comparison = CompareStates.Params(before=before, file=file, snapshot=snapshot, **known)
     return planner.restore(planes, stage, comparison, revision=500 + bump, source=source, moved=moved, version=version)

@@ -29,8 +29,8 @@ from orchestrator.errors import (
     StoreError,
 )
 from orchestrator.kube.model import Answer, LeaseRenewal
+from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
-from orchestrator.maintenance.backups.take_snapshot import _SAVE
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.storage.destinations.base import part_name
 from orchestrator.maintenance.storage.destinations.directory import DirectoryStore

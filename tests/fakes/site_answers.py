@@ -11,7 +11,7 @@ from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.cluster.unfinished.facts import STATES
-from orchestrator.commands.upgrade.proxy_server import READ_PROXY_SERVER
+from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL

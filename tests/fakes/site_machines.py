@@ -12,15 +12,15 @@ from functools import lru_cache
 
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.packages import KUBERNETES
-from orchestrator.commands.upgrade.proxy_server import SET_PROXY_SERVER
+from orchestrator.commands.upgrade.proxy_steps import SET_PROXY_SERVER
 from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
 from orchestrator.maintenance.backups.drill.compare_keys import _COUNT_KEYS
 from orchestrator.maintenance.backups.drill.temporary_server import _MAKE_DIRECTORY
 from orchestrator.maintenance.backups.recovery_set import PKI
+from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
-from orchestrator.maintenance.backups.take_snapshot import _SAVE
-from orchestrator.maintenance.rolling.hooks import CLEAR
+from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.maintenance.snapshots.snapshot import examine
 from orchestrator.maintenance.system.package_steps import FETCH
 from orchestrator.maintenance.system.package_steps import INSTALL as INSTALL_UPDATES

@@ -10,6 +10,7 @@ from orchestrator.commands.etcd.backup import monitoring
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine import runner, runs
+from orchestrator.engine.actions import Actions, Tools
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.backups import command as backups
@@ -20,7 +21,6 @@ from orchestrator.maintenance.snapshots.snapshot import Peer
 from orchestrator.maintenance.storage import records
 from orchestrator.maintenance.storage.records import Part, Record
 from orchestrator.operations import RunOutcome
-from orchestrator.registry import actions
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
@@ -98,7 +98,7 @@ class SiteWorld(World):
             self.drain_workers.append(FakeWorkers(self.clock, self.cluster.next_at))
             return self.drain_workers[-1]
 
-        return actions(self.clock, make_workers)
+        return Actions(Tools(self.clock, make_workers))
 
     def machine(self, node):
         return self.site.machines[node]

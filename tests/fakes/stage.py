@@ -4,8 +4,8 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Plan
-from orchestrator.engine.runner import StepContext
 from tests.fakes.crash import Life
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld

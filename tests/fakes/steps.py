@@ -1,14 +1,14 @@
 """Plan steps, built from only the parameters that a test cares about."""
 
+import sys
 import typing
 
 import msgspec
 
-from orchestrator import registry
-from orchestrator.engine.clock import SystemClock
+from orchestrator.engine.actions import action_types
 from orchestrator.engine.plan import Step
 
-KINDS = {name: action.params for name, action in registry.actions(SystemClock()).items()}
+KINDS = {name: action.Params for name, action in action_types().items()}
 
 
 def step(action, node="cp-1", timeout_s=60.0, step_id="", **params):
@@ -16,6 +16,25 @@ def step(action, node="cp-1", timeout_s=60.0, step_id="", **params):
     kind = KINDS[action]
     nothing = {f.encode_name: _empty(f.type) for f in msgspec.structs.fields(kind) if f.required}
     return Step(step_id or f"0/{node}/{action}", action, node, {**nothing, **params}, timeout_s).read(kind)
+
+
+def facts_for(action, values):
+    """The facts that an action's `decide` takes; those that are not given are empty."""
+    if isinstance(values, msgspec.Struct):
+        return values
+    owner = next(base for base in type(action).__mro__ if "decide" in vars(base))
+    kind = eval(owner.decide.__annotations__["facts"], vars(sys.modules[owner.__module__]), vars(owner))
+    assert set(values) <= set(kind.__struct_fields__)
+    return msgspec.convert({**_empty(kind), **values}, kind)
+
+
+def decide(action, facts, step, previous):
+    return action.decide(facts_for(action, facts), step, previous)
+
+
+def stored(facts):
+    """Facts as the journal has them."""
+    return msgspec.json.decode(msgspec.json.encode(facts))
 
 
 def _empty(kind):

@@ -3,9 +3,9 @@
 from types import SimpleNamespace
 
 from orchestrator.cluster.protocols import JobStatus
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import Completed
-from orchestrator.engine.runner import StepContext
 from orchestrator.maintenance.system.facts import select
 from orchestrator.maintenance.system.package_steps import read_updates
 from tests.fakes.steps import step

@@ -7,9 +7,9 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.drain import plan as planners
-from orchestrator.maintenance.drain.eviction_requests import WithdrawRequests
-from orchestrator.maintenance.drain.jobs import AwaitJobs
+from orchestrator.maintenance.drain.job_steps import AwaitJobs
 from orchestrator.maintenance.drain.moves.steps import EndMoves
+from orchestrator.maintenance.drain.request_steps import WithdrawRequests
 from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
 from orchestrator.maintenance.eviction.params import DrainParams

@@ -59,7 +59,7 @@ class TestStates:
         site.access.ssh(site.plane, f"sed -i 's/--allow-privileged/--allow-everything/' {server}")
         waiting = site.command.start(*start, "--yes", "--timeout", "3m")
         until("the start to quote the crash", lambda: "--allow-everything" in site.command.stderr, 180)
-        # A kubelet that started without an API server does not replace a static pod: see maintenance/components/kubelet.sh.
+        # A kubelet that started without an API server does not replace a static pod: see kubelet.sh.
         repair = f"sed -i 's/--allow-everything/--allow-privileged/' {server}; systemctl restart kubelet"
         site.access.ssh(site.plane, repair)
 

@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cluster import node_lock
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.commands.etcd.rebuild import plan as rebuild
-from orchestrator.commands.etcd.rebuild.steps import BringParams, MemberDataParams
+from orchestrator.commands.etcd.rebuild.steps import BringFiles, RestoreMemberData
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event
@@ -31,8 +31,10 @@ PLANES = [ControlPlane("cp-1", "cp-1", "https://198.18.0.11:2380", "/var/lib/etc
 RESTORE = restore_plan(PLANES)
 REBUILD = rebuild.rebuild(
     PLANES,
-    BringParams(plan="rebuild-1", cluster_name="prod", snapshot="f", set="r", identities=(), members=(), size_bytes=1),
-    MemberDataParams(cluster="", token="t", bump=1, trailer=True),
+    BringFiles.Params(
+        plan="rebuild-1", cluster_name="prod", snapshot="f", set="r", identities=(), members=(), size_bytes=1
+    ),
+    RestoreMemberData.Params(cluster="", token="t", bump=1, trailer=True),
     snapshot="s",
     revision=2,
 )

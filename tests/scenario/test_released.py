@@ -11,10 +11,10 @@ from typer.main import get_command
 
 from orchestrator.cli.main import app, main
 from orchestrator.engine import journal
+from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.plan import Plan
 from orchestrator.features import permissions
 from orchestrator.maintenance.storage import encryption
-from orchestrator.registry import actions
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.crash import Crash
@@ -190,7 +190,7 @@ def test_the_actions_of_released_runs_are_still_there(data):
     taken = {step.action for place in places for step in journal.read(place).plan.steps()}
 
     assert {"node.drain", "etcd.store", "restore.swap"} <= taken
-    assert taken <= set(actions(FakeClock(), FakeWorkers))
+    assert taken <= set(Actions(Tools(FakeClock(), FakeWorkers)))
 
 
 def test_a_released_plan_of_an_upgrade_is_carried_out_and_resumed(tmp_path):

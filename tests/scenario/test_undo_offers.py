@@ -7,21 +7,21 @@ import pytest
 
 from orchestrator.cli.main import explain, main
 from orchestrator.commands.etcd.replace_member import steps as members
-from orchestrator.commands.upgrade.rollback.steps import KubeadmSettingsParams
+from orchestrator.commands.upgrade.rollback.steps import RestoreKubeadmSettings
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import CordonRecord
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
-from orchestrator.maintenance.playbooks.steps import CommandParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.playbooks.steps import PlayCommand
+from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes.power import PowerApp, PowerCluster
 from tests.fakes.time import FakeClock
 
-CORDON = CordonParams(owner="ann@laptop", reason="maintenance")
-RETURN = RestoreCordonStateParams(cordon="0/worker-1/node.cordon", owner="ann@laptop")
-HOST_WORK = TidyParams()
+CORDON = Cordon.Params(owner="ann@laptop", reason="maintenance")
+RETURN = RestoreCordonState.Params(cordon="0/worker-1/node.cordon", owner="ann@laptop")
+HOST_WORK = TidyHost.Params()
 
 
 @pytest.fixture
@@ -99,7 +99,9 @@ def test_drain_whose_node_was_uncordoned_by_hand_is_undone(cli):
 @pytest.mark.parametrize("kind", ["upgrade", "certificates-renew"])
 def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
     command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 0/worker-1/playbook.command"])
-    playbook, error = failed_run("play", CommandParams(plan="p", name=kind, when="ok", variables={}, words=(kind,)))
+    playbook, error = failed_run(
+        "play", PlayCommand.Params(plan="p", name=kind, when="ok", variables={}, words=(kind,))
+    )
 
     assert "orchestrator undo" not in error
     assert cli("undo", playbook, "--yes").code == 20
@@ -113,10 +115,10 @@ def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
 def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
     member = {"data": "/var/lib/etcd", "member": "worker-1", "peers": (), "others": (), "old": ()}
     steps = (
-        members.StopMemberParams(names=("etcd",), **member),
-        members.StartMemberParams(names=("etcd",), aside="", **member),
+        members.StopMember.Params(names=("etcd",), **member),
+        members.StartMember.Params(names=("etcd",), aside="", **member),
     )
-    run, _ = failed_run("replace-member", *steps, members.PromoteLearnerParams(**member))
+    run, _ = failed_run("replace-member", *steps, members.PromoteLearner.Params(**member))
 
     assert cli("undo", run, "--abandon").code == 20
 
@@ -124,7 +126,7 @@ def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
 
 
 def test_rollback_that_cannot_be_undone_is_abandoned_with_its_cordon(cli):
-    run, error = failed_run("rollback", CORDON, KubeadmSettingsParams(version="v1.36.3"))
+    run, error = failed_run("rollback", CORDON, RestoreKubeadmSettings.Params(version="v1.36.3"))
     cli.cluster.change_node("worker-1", unschedulable=True, cordon=CordonRecord("ann@laptop", "back", run, 0.0))
     [offer] = [line.partition("orchestrator ")[2] for line in error.splitlines() if "--abandon" in line]
 

@@ -20,7 +20,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import BadUsage, HostUnreachable, Refused
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes import scripts
 from tests.fakes.application import SiteApp, SiteApps
 from tests.fakes.kubeadm_pki import PkiApp, PkiCluster
@@ -174,7 +174,7 @@ def test_host_that_cannot_be_read_shows_no_state():
 
 def test_interrupted_undo_of_a_restore_is_the_run_to_resume():
     release, build = "release-20270114-0300-1c2d", PlanBuilder(plan=RUN, of_run=RUN)
-    build.add("cp-1", TidyParams(), 60.0)
+    build.add("cp-1", TidyHost.Params(), 60.0)
     Journal.create(runs.directory(release), release, build.plan("release", "release"), meta={}).close()
 
     assert refusal(InState(None, UnfinishedState.RESTORING), "etcd restore")[0] == f"orchestrator resume {release}"

@@ -1,30 +1,28 @@
-"""What features declare about themselves exists."""
+"""What commands declare about themselves exists, and each is in the directory of its first word."""
+
+from pathlib import Path
 
 import pytest
 
-from orchestrator import registry
-from orchestrator.engine.runner import Tools
-from orchestrator.features import DIRECTORIES, features, load
-from tests.fakes.time import FakeClock, FakeWorkers
+from orchestrator import commands
+from orchestrator.features import features, load
 
+DIRECTORIES = sorted(path.parent.name for path in Path(commands.__file__).parent.glob("*/feature.py"))
 BY_DIRECTORY = dict(zip(DIRECTORIES, features(), strict=True))
 
 
 @pytest.mark.parametrize("feature", BY_DIRECTORY.values(), ids=BY_DIRECTORY)
 def test_the_functions_that_a_feature_refers_to_exist(feature):
-    runs = [(run.undo, run.rollback_hint, run.resume, run.result, run.undo_result) for run in feature.runs.values()]
-    named = [*(command.function for command in feature.commands), *(name for names in runs for name in names)]
+    named = [command.function for command in feature.commands]
+    for run in feature.runs.values():
+        named += [run.undo, run.precheck, run.rollback_hint, run.resume, run.result, run.undo_result]
 
     assert all(load(name) for name in named if name)
 
 
-@pytest.mark.parametrize("feature", BY_DIRECTORY.values(), ids=BY_DIRECTORY)
-def test_features_step_kinds_match_its_actions(feature):
-    created = feature.actions(Tools(FakeClock(), FakeWorkers)) if feature.actions else ()
+@pytest.mark.parametrize("directory", BY_DIRECTORY)
+def test_directory_is_named_as_its_commands_are_typed(directory):
+    shown = [command for command in BY_DIRECTORY[directory].commands if not command.hidden]
 
-    assert {action.params.ACTION for action in created} == set(feature.steps)
-    assert {*feature.doing, *feature.quick} <= set(feature.steps)
-
-
-def test_an_unknown_kind_of_step_has_no_action():
-    assert "node.polish" not in registry.actions(FakeClock(), FakeWorkers)
+    assert {command.name.split()[0].replace("-", "_") for command in shown} == {directory}
+    assert all(command.function.startswith(f"commands.{directory}.") for command in shown if command.function)

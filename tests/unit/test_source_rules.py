@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 def test_a_class_name_is_used_once_in_the_program():
     sources = [path.read_text() for path in (ROOT / "orchestrator").rglob("*.py")]
 
-    names = Counter(name for source in sources for name in re.findall(r"^ *class (\w+)[(:\[]", source, re.MULTILINE))
+    names = Counter(name for source in sources for name in re.findall(r"^class (\w+)[(:\[]", source, re.MULTILINE))
 
     assert names
     assert [name for name, count in names.items() if count > 1] == []

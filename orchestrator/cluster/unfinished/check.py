@@ -12,7 +12,7 @@ from orchestrator.cluster.unfinished import facts, table
 from orchestrator.cluster.unfinished.facts import Unfinished, UnfinishedState
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Params
+from orchestrator.engine.plan import StepParams
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
 
@@ -71,6 +71,6 @@ def _with_run_to_resume(found: Unfinished) -> Unfinished:
     if not found.run:
         return found
     for run in runs.journals():
-        if not run.ended and any(step.read(Params).params.plan == found.run for step in run.plan.steps()):
+        if not run.ended and any(step.read(StepParams).params.plan == found.run for step in run.plan.steps()):
             return replace(facts.restoring(run.run), nodes=found.nodes)
     return replace(found, text=f"{found.text}; only the user and machine that started it have its journal")

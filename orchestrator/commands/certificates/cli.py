@@ -24,19 +24,20 @@ from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.certificates import command as commands
 from orchestrator.commands.certificates import hints, hosts, output, preflight
 from orchestrator.commands.certificates.clients import describe_left
-from orchestrator.commands.certificates.cluster_steps import RestartPodsParams
+from orchestrator.commands.certificates.cluster_steps import RestartPods
 from orchestrator.commands.certificates.facts import KEPT_DIRECTORY, CaKind, Phase
 from orchestrator.commands.certificates.own_kubeconfig import read_own
 from orchestrator.commands.certificates.renewal import prepare_renewal
 from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
 from orchestrator.commands.certificates.steps import (
-    BeginPhaseParams,
-    FinishReplacementParams,
-    RestartReadersParams,
-    WriteFilesParams,
+    BeginPhase,
+    FinishReplacement,
+    RestartReaders,
+    WriteFiles,
     read_host,
 )
 from orchestrator.engine import journal, runs
+from orchestrator.engine.plan import recorded
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.kube.durations import long_duration
@@ -226,7 +227,7 @@ def _selected_nodes(found: hosts.Survey, selection: NodeSelection) -> tuple[str,
 
 def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
     """Return the result of a renewal, which can take two runs."""
-    nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFilesParams)]
+    nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFiles.Params)]
     if outcomes[0].exit_code:
         return "\n".join(f"node/{node} would be renewed{perform.suffix(app)}" for node in nodes)
     if not outcomes[0].run:
@@ -247,7 +248,7 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
 
 def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
-    source = next(outcome.plan.steps_of(RestartReadersParams)).params.source
+    source = next(outcome.plan.steps_of(RestartReaders.Params)).params.source
     found = hosts.Survey(listed=True)
     found.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], ())
     if only := list(found.hosts):
@@ -342,7 +343,7 @@ def replace_ca(
 
 def _awaits_other_nodes(outcome: RunOutcome) -> bool:
     """Return whether a replacement has only repaired hosts, so that other nodes or the pods are left."""
-    return {step.params.phase for step in outcome.plan.steps_of(BeginPhaseParams)} == {Phase.DROP}
+    return {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)} == {Phase.DROP}
 
 
 def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
@@ -364,14 +365,14 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
     """Return the last lines of a run, with what is left to do: as JSON fields, as text, and the exit code."""
-    step = next(outcome.plan.steps_of(RestartReadersParams), None)
+    step = next(outcome.plan.steps_of(RestartReaders.Params), None)
     if not outcome.run or not step:
         return {}, "", 0
     with contextlib.suppress(OrchestratorError):  # the saved list is keyed by the kubeconfig's CA, which may be new
         if nodes := hosts.list_nodes(app, step.params.source):
             save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
     took, old_files = elapsed(outcome.took_s), f"Old files: {KEPT_DIRECTORY}/certificates-* on each node"
-    if any(outcome.plan.steps_of(FinishReplacementParams)):
+    if any(outcome.plan.steps_of(FinishReplacement.Params)):
         lines = [
             *_describe_not_restarted(outcome, old_is_trusted=False),
             f"Replaced the CAs in {took}. The old CAs are no longer trusted.",
@@ -380,7 +381,7 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
         ]
     elif _awaits_other_nodes(outcome):
         lines = [old_files, "The API is back. To continue with the other nodes and the pods:", str(hints.replace_ca())]
-    elif any(outcome.plan.steps_of(BeginPhaseParams)):
+    elif any(outcome.plan.steps_of(BeginPhase.Params)):
         lines = [
             *_describe_not_restarted(outcome, old_is_trusted=True),
             f"Switched to the new CAs in {took}. The old CAs are still trusted.",
@@ -397,7 +398,8 @@ def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> lis
     """Return the lines about the pods that a replacement has left running, if there are any."""
     run = journal.read(runs.directory(outcome.run))
     left: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
-    for step in outcome.plan.steps_of(RestartPodsParams):  # the step has a newer list of pods than the plan
-        seen = run.previous.get(step.id, {}).get("left", left)
-        left = {name: left.get(name, "started after the run was planned") for name in seen}
+    for step in outcome.plan.steps_of(RestartPods.Params):  # the step has a newer list of pods than the plan
+        facts = recorded(run.previous, step.id, RestartPods.Facts)
+        if facts and facts.left is not None:
+            left = {name: left.get(name, "started after the run was planned") for name in facts.left}
     return [f"warning: {describe_left(left, old_is_trusted=old_is_trusted)}", ""] if left else []

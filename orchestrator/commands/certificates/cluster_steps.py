@@ -13,11 +13,11 @@ from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.facts import CaKind, Phase
 from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.commands.certificates.steps import CertificateParams, read_replacement, run_script, superseded
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short
-from orchestrator.maintenance.health.health_gate import LEADERS
+from orchestrator.maintenance.health.steps import LEADERS
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names, shorten
@@ -32,205 +32,221 @@ CAUSE_S = 20.0
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
 
 
+class ApiFacts(StepFacts, frozen=True, kw_only=True):
+    """Facts that a control plane node reads from its API server."""
+
+    broken: str = ""  # why the API server does not respond; the other facts are then empty
+
+
 def parse_pairs(answer: Sections, name: str) -> dict[str, str]:
     """Return the first word of each line of a section, and the rest of that line."""
     return {key: value for key, _, value in (line.partition(" ") for line in answer.text(name).splitlines())}
 
 
-def _silent(facts: Facts, step: Step[Any]) -> Needed:
-    return Needed(f"the API server on {step.node} does not respond: {facts['broken']}", again=True)
+def _silent(facts: ApiFacts, step: Step[Any]) -> Needed:
+    return Needed(f"the API server on {step.node} does not respond: {facts.broken}", again=True)
 
 
 def _patch(writer: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
     """Change the object `NAMESPACE/KIND/NAME`."""
-    run_script(writer, node, "patch.sh", *name.split("/", 1), json.dumps(patch))
+    namespace, _, kind_and_name = name.partition("/")
+    run_script(writer, node, "patch.sh", namespace=namespace, name=kind_and_name, patch=json.dumps(patch))
 
 
-class AwaitHeartbeatsParams(CertificateParams, frozen=True, kw_only=True):
-    """The nodes that have to be Ready."""
-
-    ACTION = "certificates.gate"
-
-    nodes: tuple[str, ...] = ()
-    leaders: bool = False  # also wait for the controller manager and the scheduler
-
-
-class AwaitHeartbeats:
+class AwaitHeartbeats(Wait):
     """Wait until kubelets and controllers have authenticated again. The Ready condition alone may be stale."""
 
-    params = AwaitHeartbeatsParams
-    only_waits = True
+    name = "certificates.gate"
+    label = "wait for heartbeats"
 
-    def __init__(self) -> None:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """The nodes that have to be Ready."""
+
+        nodes: tuple[str, ...] = ()
+        leaders: bool = False  # also wait for the controller manager and the scheduler
+
+    class Facts(ApiFacts, frozen=True, kw_only=True):
+        silent: list[str] = []  # those whose lease has not been renewed since the first probe
+        unready: list[str] = []
+
+    def describe(self, step: Step[Any]) -> str:
+        return "until the nodes are Ready"
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
         self._first: dict[str, dict[str, str]] = {}  # step -> the leases in the first response
 
-    def probe(self, reader: ClusterReader, step: Step[AwaitHeartbeatsParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.HEARTBEATS))
         if "broken" in answer:
-            return {"broken": answer.text("broken")}
+            return self.Facts(broken=answer.text("broken") or "no response")
         kubelets, leaders, ready = (parse_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
         nodes = [node for node in step.params.nodes if node in ready]
         leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
         leases |= {name: leaders[name] for name in LEADERS if step.params.leaders and name in leaders}
         first = self._first.setdefault(step.id, leases)
-        return {
-            "silent": [name for name, renewed in leases.items() if renewed == first.get(name)],
-            "unready": [node for node in nodes if ready[node] != "True"],
-        }
+        return self.Facts(
+            silent=[name for name, renewed in leases.items() if renewed == first.get(name)],
+            unready=[node for node in nodes if ready[node] != "True"],
+        )
 
-    def decide(self, facts: Facts, step: Step[AwaitHeartbeatsParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when each has renewed its lease, and the nodes are Ready."""
-        if not facts:
-            return Needed("until the nodes are Ready")
-        if "broken" in facts:
+        if facts.broken:
             return _silent(facts, step)
-        if facts["silent"]:
-            return Needed(f"no heartbeat yet from {names(facts['silent'])}")
-        if facts["unready"]:
-            return Needed(f"not Ready: {names(facts['unready'])}")
+        if facts.silent:
+            return Needed(f"no heartbeat yet from {names(facts.silent)}")
+        if facts.unready:
+            return Needed(f"not Ready: {names(facts.unready)}")
         return Done(f"{count(len(step.params.nodes), 'node')} Ready")
 
-    def apply(self, writer: ClusterWriter, step: Step[AwaitHeartbeatsParams], facts: Facts, run: StepContext) -> None:
-        """Change nothing."""
 
-
-class PublishCasParams(CertificateParams, frozen=True, kw_only=True):
-    """Publish the CAs in the files on the step's node."""
-
-    ACTION = "certificates.publish"
-
-
-class PublishCas:
+class PublishCas(Converge):
     """Write the CAs to the ConfigMaps that pods, joining nodes and extension API servers read."""
 
-    params = PublishCasParams
+    name = "certificates.publish"
+    label = "publish the CAs"
 
-    def probe(self, reader: ClusterReader, step: Step[PublishCasParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """Publish the CAs in the files on the step's node."""
+
+    class Facts(ApiFacts, frozen=True, kw_only=True):
+        old: list[str]  # the ConfigMaps that have other CAs
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.PUBLISHED))
-        return {"broken": answer.text("broken"), "old": sorted(set(answer.text("unpublished").split()))}
+        return self.Facts(broken=answer.text("broken"), old=sorted(set(answer.text("unpublished").split())))
 
-    def decide(self, facts: Facts, step: Step[PublishCasParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the ConfigMaps match the files."""
         everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
         if not previous:
             return Needed(everything)
-        if facts["broken"]:
+        if facts.broken:
             return _silent(facts, step)
-        by_controller = facts["old"] == ["kube-root-ca.crt"]
-        return Needed(", ".join(facts["old"]), again=not by_controller) if facts["old"] else Done(everything)
+        by_controller = facts.old == ["kube-root-ca.crt"]
+        return Needed(", ".join(facts.old), again=not by_controller) if facts.old else Done(everything)
 
-    def apply(self, writer: ClusterWriter, step: Step[PublishCasParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        if not facts["broken"]:
+        if not facts.broken:
             run_script(writer, step.node, "publish.sh")
 
 
-class RenewTokensParams(CertificateParams, frozen=True, kw_only=True):
-    """All Secrets with a service account token."""
-
-    ACTION = "certificates.tokens"
-
-
-class RenewTokens:
+class RenewTokens(Converge):
     """Make the controller manager sign the tokens in Secrets again.
 
     Source: `pkg/controller/serviceaccount/tokens_controller.go`, `secretUpdateNeeded`: it fills in a missing token.
     """
 
-    params = RenewTokensParams
+    name = "certificates.tokens"
+    label = "renew tokens"
 
-    def probe(self, reader: ClusterReader, step: Step[RenewTokensParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """All Secrets with a service account token."""
+
+    class Facts(ApiFacts, frozen=True, kw_only=True):
+        key: str  # the start of the new signing key's hash
+        old: list[str]  # Secrets with a token from another key
+        empty: list[str]  # Secrets without a token
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.TOKENS))
         key = read_replacement(reader, step.node).keys.get(f"{CaKind.SERVICE_ACCOUNTS}.key", "")[:16]
         tokens = parse_tokens(answer)
-        return {
-            "broken": answer.text("broken"),
-            "key": key,
-            "old": [name for name, words in tokens.items() if key not in words],
-            "empty": [name for name, words in tokens.items() if "filled" not in words],
-        }
+        return self.Facts(
+            broken=answer.text("broken"),
+            key=key,
+            old=[name for name, words in tokens.items() if key not in words],
+            empty=[name for name, words in tokens.items() if "filled" not in words],
+        )
 
-    def decide(self, facts: Facts, step: Step[RenewTokensParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when each Secret has a token signed with the new key."""
-        if facts["broken"]:
+        if facts.broken:
             return _silent(facts, step) if previous else Needed("the tokens in Secrets")
-        if previous and not facts["key"]:
+        if previous and not facts.key:
             return superseded()
-        if facts["old"] or facts["empty"]:
-            return Needed(names(facts["old"] or facts["empty"]), again=bool(facts["old"]))
+        if facts.old or facts.empty:
+            return Needed(names(facts.old or facts.empty), again=bool(facts.old))
         return Done("no Secret has a token signed with the old key")
 
-    def apply(self, writer: ClusterWriter, step: Step[RenewTokensParams], facts: Facts, run: StepContext) -> None:
-        patch = {"metadata": {"annotations": {SIGNING_KEY: facts["key"]}}, "data": {"token": None}}
-        for name in facts["old"]:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        patch = {"metadata": {"annotations": {SIGNING_KEY: facts.key}}, "data": {"token": None}}
+        for name in facts.old:
             run.guard()
             _patch(writer, step.node, name.replace("/", "/secret/"), patch)
 
 
-class RestartPodsParams(CertificateParams, frozen=True, kw_only=True):
-    """Whether pods are replaced."""
-
-    ACTION = "certificates.pods"
-
-    restart: bool = False  # if not, pods only get time to reload their tokens
-    #: The workloads whose pods come back with their data, as `NAMESPACE/KIND/NAME`. None: all.
-    workloads: tuple[str, ...] | None = None
-
-    def restarts(self, workload: str) -> bool:
-        """Return whether the step rolls out this workload."""
-        return self.restart and (self.workloads is None or workload in self.workloads)
-
-
-class RestartPods:
+class RestartPods(Converge):
     """Replace the pods that started with an old CA or token, one workload at a time."""
 
-    params = RestartPodsParams
+    name = "certificates.pods"
+    label = "restart pods"
 
-    def probe(self, reader: ClusterReader, step: Step[RestartPodsParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """Whether pods are replaced."""
+
+        restart: bool = False  # if not, pods only get time to reload their tokens
+        #: The workloads whose pods come back with their data, as `NAMESPACE/KIND/NAME`. None: all.
+        workloads: tuple[str, ...] | None = None
+
+        def restarts(self, workload: str) -> bool:
+            """Return whether the step rolls out this workload."""
+            return self.restart and (self.workloads is None or workload in self.workloads)
+
+    class Facts(ApiFacts, frozen=True, kw_only=True):
+        since: str = ""  # when the phase began; pods that started earlier are stale
+        controllers: list[str] = []  # the workloads that still have to be rolled out
+        left: list[str] | None = None  # the stale workloads and pods that are not restarted; None if unknown
+        rereading: bool = False  # these may not have reloaded their tokens yet
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         began = read_replacement(reader, step.node).began
         since = began.get(Phase.PODS, "")
         tokens, answer = (sections(reader.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
         if broken := tokens.text("broken") or answer.text("broken"):
-            return {"broken": broken}
+            return self.Facts(broken=broken)
         stale = find_stale_pods(answer, since, parse_tokens(tokens))
         clock = answer["clock"][0].words[0]
         age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
         staying = stale.others or not all(map(step.params.restarts, stale.controllers))
         unaware = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
-        return {
-            "since": since,
-            "controllers": [name for name in stale.controllers if step.params.restarts(name)],
-            "left": [*(name for name in unaware.controllers if not step.params.restarts(name)), *unaware.others],
-            "rereading": bool(staying) and age_s < REREAD_S,
-        }
+        return self.Facts(
+            since=since,
+            controllers=[name for name in stale.controllers if step.params.restarts(name)],
+            left=[*(name for name in unaware.controllers if not step.params.restarts(name)), *unaware.others],
+            rereading=bool(staying) and age_s < REREAD_S,
+        )
 
-    def decide(self, facts: Facts, step: Step[RestartPodsParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
-        if "broken" in facts:
+        if facts.broken:
             return _silent(facts, step) if previous else Needed("those with a service account token")
-        if previous and not facts["since"]:
+        if previous and not facts.since:
             return superseded()
-        if facts["controllers"]:
-            return Needed(names(facts["controllers"]), again=True)
-        if facts["rereading"]:
+        if facts.controllers:
+            return Needed(names(facts.controllers), again=True)
+        if facts.rereading:
             return Needed("giving the remaining pods a minute to reload their tokens")
         return Done("no rollout is left" if step.params.restart else "none (--no-restart-pods)")
 
-    def apply(self, writer: ClusterWriter, step: Step[RestartPodsParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Replace the pods of the first controller."""
-        if not facts.get("controllers"):
+        if not facts.controllers:
             return
-        controller = facts["controllers"][0]
+        controller = facts.controllers[0]
         run.waiting()
         # Source: kubectl, `polymorphichelpers/objectrestarter.go`. Repeating the same time starts no second rollout.
-        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts["since"]}}}
+        template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts.since}}}
         _patch(writer, step.node, controller, {"spec": {"template": template}})
 
         cause, asked_at = "", run.clock.now()
 
         def check() -> str:
             nonlocal cause, asked_at
-            if controller not in self.probe(writer, step).get("controllers", [controller]):
+            latest = self.probe(writer, step)
+            if not latest.broken and controller not in latest.controllers:
                 return ""
             if run.clock.now() - asked_at >= CAUSE_S:
                 cause, asked_at = _why_stuck(writer, controller), run.clock.now()

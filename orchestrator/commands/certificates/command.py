@@ -16,7 +16,7 @@ from orchestrator.commands.certificates.host_api import read_through
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.issuing import BACKDATE_S
 from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig, read_own
-from orchestrator.commands.certificates.steps import UpdateKubeconfigParams, serves
+from orchestrator.commands.certificates.steps import UpdateKubeconfig, serves
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
@@ -219,8 +219,10 @@ def read_own_kubeconfig(app: Connection) -> OwnKubeconfig:
     return read_own([str(path) for path in choice.files], choice.context)
 
 
-def kubeconfig_params(app: Connection, client: PemCertificate | None) -> UpdateKubeconfigParams:
+def kubeconfig_params(app: Connection, client: PemCertificate | None) -> UpdateKubeconfig.Params:
     """Return the step that updates the user's context, and replaces this client certificate if there is one."""
     choice = app.session.choice
     files = tuple(str(path.absolute()) for path in choice.files)
-    return UpdateKubeconfigParams(files=files, context=choice.context, fingerprint=client.fingerprint if client else "")
+    return UpdateKubeconfig.Params(
+        files=files, context=choice.context, fingerprint=client.fingerprint if client else ""
+    )

@@ -1,4 +1,5 @@
 # $1 the phase that begins. Each input line is `NAME BASE64`, a file to stage. There is no input if the stage exists.
+# Parameters: phase
 set -eu; umask 077
 . ./commands/certificates/places.sh
 if [ ! -d "$stage" ]; then

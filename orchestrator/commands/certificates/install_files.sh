@@ -1,6 +1,7 @@
 # $1 the plan. Each line of the input is `MODE PATH BASE64`, or `remove PATH`. All new files are written before the first
 # one replaces its old file, which is backed up. Owners, modes and symbolic links are preserved.
 # The kubelet ignores manifests whose names begin with a dot. printf is built in, so no key is in an argument list.
+# Parameters: plan
 set -eu; umask 077
 . ./commands/certificates/places.sh
 take_turn

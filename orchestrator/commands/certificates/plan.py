@@ -8,24 +8,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from orchestrator.commands.certificates.cluster_steps import (
-    AwaitHeartbeatsParams,
-    PublishCasParams,
-    RenewTokensParams,
-    RestartPodsParams,
-)
+from orchestrator.commands.certificates.cluster_steps import AwaitHeartbeats, PublishCas, RenewTokens, RestartPods
 from orchestrator.commands.certificates.configuration import IssuingPolicy
 from orchestrator.commands.certificates.facts import CaKind, Phase
 from orchestrator.commands.certificates.steps import (
-    BeginPhaseParams,
-    FinishReplacementParams,
+    BeginPhase,
+    FinishReplacement,
     Renewal,
-    RestartReadersParams,
-    UpdateKubeconfigParams,
-    WriteFilesParams,
+    RestartReaders,
+    UpdateKubeconfig,
+    WriteFiles,
 )
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 RENEW, REPLACE = "certificates-renew", "certificates-replace-ca"
 FILES_S, RESTART_S, GATE_S = 120.0, 420.0, 300.0
@@ -47,7 +42,7 @@ class Rollout:
     detour: bool = True
     service: str = ""  # the address of the `kubernetes` Service
     unready: frozenset[str] = frozenset()  # nodes that are not Ready for a reason other than their certificates
-    kubeconfig: UpdateKubeconfigParams | None = None  # None if the user's kubeconfig is not changed
+    kubeconfig: UpdateKubeconfig.Params | None = None  # None if the user's kubeconfig is not changed
     policy: IssuingPolicy = field(default_factory=IssuingPolicy)
     #: Node -> path of a certificate -> the names that it gains.
     added_names: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
@@ -58,7 +53,7 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
     build = _builder(rollout)
     nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
     planes = [node for node in nodes if node in rollout.servers]
-    files = {node: WriteFilesParams(renewals=renewals[node]) for node in nodes}
+    files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
     _change_hosts(build, rollout, files, spared=[rollout.leader])
     if planes and rollout.kubeconfig:
         build.add(planes[0], rollout.kubeconfig, FILES_S)
@@ -81,7 +76,7 @@ def replace_cas(
     rollout: Rollout,
     cas: Sequence[CaKind],
     phases: Sequence[Phase],
-    pods: RestartPodsParams,
+    pods: RestartPods.Params,
     *,
     create: bool,
 ) -> Plan:
@@ -92,12 +87,12 @@ def replace_cas(
     for_pods = not {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas)
     for phase in phases:
         created = tuple(cas) if create and phase is phases[0] else ()
-        build.add(source, BeginPhaseParams(phase=phase, create=created), FILES_S)
+        build.add(source, BeginPhase.Params(phase=phase, create=created), FILES_S)
         if others:
-            build.wave(*([build.step(node, BeginPhaseParams(phase=phase), FILES_S)] for node in others))
+            build.wave(*([build.step(node, BeginPhase.Params(phase=phase), FILES_S)] for node in others))
         if phase is Phase.PODS:
             if CaKind.SERVICE_ACCOUNTS in cas:
-                build.add(source, RenewTokensParams(), GATE_S)
+                build.add(source, RenewTokens.Params(), GATE_S)
             if for_pods:
                 build.add(source, pods, None)
             continue
@@ -106,15 +101,15 @@ def replace_cas(
         turn = int(phase is Phase.DROP and Phase.TRUST in phases)
         nodes = [*planes[turn:], *planes[:turn], *(rollout.workers if for_pods else ())]
         spared = planes if phase is Phase.SWITCH or CaKind.ETCD not in cas else ()
-        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFilesParams(phase=phase)), spared=spared)
+        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFiles.Params(phase=phase)), spared=spared)
         if (own := rollout.kubeconfig) and CaKind.CLUSTER in cas:
             login = "" if phase is Phase.TRUST else own.fingerprint
             build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
         _wait_for_nodes(build, rollout, nodes)
-        build.add(source, PublishCasParams(), GATE_S)
+        build.add(source, PublishCas.Params(), GATE_S)
     if Phase.DROP in phases and Phase.PODS in phases:
         for node in (*others, source):
-            build.add(node, FinishReplacementParams(), FILES_S)
+            build.add(node, FinishReplacement.Params(), FILES_S)
     _tidy(build)
     return build.plan(REPLACE, "replace CAs")
 
@@ -127,19 +122,19 @@ def _builder(rollout: Rollout) -> PlanBuilder:
 
 
 def _change_hosts(
-    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFilesParams], *, spared: Collection[str]
+    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFiles.Params], *, spared: Collection[str]
 ) -> None:
     """Write the files and restart their readers: control plane nodes one at a time, then the workers in waves.
 
     In a rolling restart, etcd keeps running on the `spared` nodes.
     """
 
-    def restart(node: str) -> RestartReadersParams:
+    def restart(node: str) -> RestartReaders.Params:
         if node not in rollout.servers or rollout.at_once:
-            return RestartReadersParams()
+            return RestartReaders.Params()
         peers = tuple(peer for peer in rollout.servers.items() if peer[0] != node)
         spare_etcd = bool(peers) and node in spared
-        return RestartReadersParams(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
+        return RestartReaders.Params(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
 
     def lane(node: str) -> list[Step[Any]]:
         write = replace(files[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
@@ -155,11 +150,11 @@ def _change_hosts(
 def _tidy(build: PlanBuilder) -> None:
     """Clean up the temporary files of the restarts."""
     steps = (step for wave in build.waves for lane in wave.lanes for step in lane.steps)
-    if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReadersParams.ACTION):
-        build.wave(*([build.step(node, TidyParams(), FILES_S)] for node in nodes))
+    if nodes := dict.fromkeys(step.node for step in steps if step.action == RestartReaders.name):
+        build.wave(*([build.step(node, TidyHost.Params(), FILES_S)] for node in nodes))
 
 
 def _wait_for_nodes(build: PlanBuilder, rollout: Rollout, nodes: Sequence[str]) -> None:
     ready = tuple(node for node in nodes if node not in rollout.unready)
     leaders = any(node in rollout.servers for node in nodes)
-    build.add(rollout.source, AwaitHeartbeatsParams(nodes=ready, leaders=leaders), GATE_S)
+    build.add(rollout.source, AwaitHeartbeats.Params(nodes=ready, leaders=leaders), GATE_S)

@@ -12,13 +12,13 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.cluster_steps import parse_pairs
 from orchestrator.commands.certificates.facts import ADMIN_CONF, HostCertificates
-from orchestrator.commands.certificates.steps import RestartReadersParams, serves
+from orchestrator.commands.certificates.steps import RestartReaders, serves
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members, why_not_restart
-from orchestrator.maintenance.health.health_gate import LEADERS
+from orchestrator.maintenance.health.steps import LEADERS
 from orchestrator.output.text import ago
 from orchestrator.text import names
 
@@ -88,7 +88,7 @@ def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
 
 def check_restarts(reader: ClusterReader, plan: Plan) -> None:
     """Refuse if a host lacks what its restart needs, or if the first API server must not restart."""
-    restarts = list(plan.steps_of(RestartReadersParams))
+    restarts = list(plan.steps_of(RestartReaders.Params))
     if not restarts:
         return
     control_planes = restarts[0].params.control_planes
@@ -115,7 +115,7 @@ def _find_missing(reader: ClusterReader, node: str, control_planes: Collection[s
     return problems
 
 
-def _check_first_restart(reader: ClusterReader, step: Step[RestartReadersParams]) -> None:
+def _check_first_restart(reader: ClusterReader, step: Step[RestartReaders.Params]) -> None:
     """Check now what the first restart will check. Later restarts may depend on what earlier ones repair."""
     params = step.params
     if not params.peers or not serves(reader, step.node):

@@ -10,7 +10,7 @@ from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.certificates import clients, hints, preflight
 from orchestrator.commands.certificates import plan as planner
-from orchestrator.commands.certificates.cluster_steps import RestartPodsParams
+from orchestrator.commands.certificates.cluster_steps import RestartPods
 from orchestrator.commands.certificates.command import (
     Options,
     PlanNotes,
@@ -83,7 +83,7 @@ def prepare_replacement(app: Connection, found: Survey, options: ReplacementOpti
         if CaKind.CLUSTER in cas:
             rollout = _with_own_kubeconfig(app, rollout, source, notes, wanted=options.kubeconfig)
         pods = _check_clients(app, source, cas, options, notes)
-    restarts = RestartPodsParams(restart=options.restart_pods, workloads=pods.rollouts)
+    restarts = RestartPods.Params(restart=options.restart_pods, workloads=pods.rollouts)
     plan = planner.replace_cas(rollout, cas, phases, restarts, create=not staged.cas)
     preflight.check_restarts(app.reader, plan)
     lines = [

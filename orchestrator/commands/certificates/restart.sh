@@ -5,6 +5,7 @@
 # back-off, and even without an API server.
 . ./cluster/facts/ask_api.sh; . ./maintenance/components/kubelet.sh; . ./commands/certificates/places.sh; . ./maintenance/components/detour.sh
 . ./cluster/facts/pod_logs.sh
+# Parameters: service steady_s spare_etcd?
 take_turn
 [ -e "$pending" ] || exit 0
 

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from orchestrator import suggest
+from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.commands.certificates import issuing, queries
@@ -39,13 +40,22 @@ from orchestrator.commands.certificates.own_kubeconfig import (
     read_own,
     replace_credentials,
 )
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import HostError, Refused
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.poll import poll_until_clear
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
 FILES_S = 120.0
@@ -68,7 +78,7 @@ def superseded() -> Blocked:
     return Blocked("another run has continued or finished this replacement", remedy)
 
 
-class CertificateParams(Params, frozen=True, kw_only=True):
+class CertificateParams(StepParams, frozen=True, kw_only=True):
     """The parameters that all certificate steps share."""
 
     LOCK = "both"
@@ -96,12 +106,10 @@ def serves(reader: ClusterReader, node: str) -> bool:
         return False
 
 
-def run_script(writer: ClusterWriter, node: str, name: str, *words: str, lines: Iterable[str] = ()) -> None:
-    """Run a script on a host. Its input is not recorded."""
-    host, stdin = writer.host(node), "".join(f"{line}\n" for line in lines).encode()
-    done = host.run(["sh", "-c", script(__file__, name), "sh", *words], timeout_s=FILES_S, stdin=stdin, repeatable=True)
-    check_result(host, done, remedy=f"fix the problem on {node}, then resume")
-    writer.host(node)  # invalidates the cached facts about the host
+def run_script(writer: ClusterWriter, node: str, file: str, /, *, lines: Iterable[str] = (), **arguments: str) -> None:
+    """Run one of this directory's scripts. Keys go through `lines`, its standard input."""
+    argv, stdin = invocation(script(__file__, file), **arguments), "".join(f"{line}\n" for line in lines).encode()
+    run_command(writer, node, argv, timeout_s=FILES_S, stdin=stdin, remedy=f"fix the problem on {node}, then resume")
 
 
 def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
@@ -126,54 +134,58 @@ def _issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
     return issuing.load_issuer(certificate, _read_file(writer, source, key), f"{key} on {source}")
 
 
-class BeginPhaseParams(CertificateParams, frozen=True, kw_only=True):
-    """The phase that begins."""
-
-    ACTION = "certificates.begin"
-    CONFIRMED = True
-
-    create: tuple[CaKind, ...] = ()  # the CAs that this step creates
-
-
-class BeginPhase:
+class BeginPhase(Converge):
     """Record on a control plane node that a phase begins. The first phase also stages the new CAs there."""
 
-    params = BeginPhaseParams
+    name = "certificates.begin"
+    label = "begin the next phase"
 
-    def probe(self, reader: ClusterReader, step: Step[BeginPhaseParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """The phase that begins."""
+
+        CONFIRMED = True
+
+        create: tuple[CaKind, ...] = ()  # the CAs that this step creates
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        began: list[str]  # the phases that have begun on the node
+        staged: bool  # the source node has the new CAs
+        same: bool  # the node has the same ones, or none
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
-        return {"began": sorted(own.began), "staged": bool(source.cas), "same": own.keys in ({}, source.keys)}
+        return self.Facts(began=sorted(own.began), staged=bool(source.cas), same=own.keys in ({}, source.keys))
 
-    def decide(self, facts: Facts, step: Step[BeginPhaseParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the host has recorded the phase."""
         phase, create = step.params.phase or Phase.TRUST, step.params.create
-        if not facts["same"]:
+        if not facts.same:
             return Blocked(
                 f"the new CAs on {step.node} differ from those on {step.params.source}",
                 f"if no run has used them, on {step.node}: rm -r {STAGE_DIRECTORY}",
             )
-        if phase in facts["began"]:
+        if phase in facts.began:
             return Done(_GOALS[phase])
-        if previous and not facts["staged"] and not create:
+        if previous and not facts.staged and not create:
             return superseded()
         return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
 
-    def apply(self, writer: ClusterWriter, step: Step[BeginPhaseParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         source, files = step.params.source, {}
-        if not facts["staged"]:
+        if not facts.staged:
             if not step.params.create:
                 blocked = superseded()
                 raise Refused(blocked.why, remedy=blocked.remedy)
             files = self._create(writer, step.params, run.clock.wall())
-        elif not facts["began"]:
+        elif not facts.began:
             staged = read_replacement(writer, source)
             files = {name: text.encode() for name, text in staged.public.items()}
             files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.keys}
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
-        run_script(writer, step.node, "create_stage.sh", str(step.params.phase), lines=lines)
+        run_script(writer, step.node, "create_stage.sh", phase=str(step.params.phase), lines=lines)
 
-    def _create(self, writer: ClusterWriter, params: BeginPhaseParams, now: float) -> dict[str, bytes]:
+    def _create(self, writer: ClusterWriter, params: BeginPhase.Params, now: float) -> dict[str, bytes]:
         source = read_host(writer, params.source)
         files: dict[str, bytes] = {}
         for ca in params.create:
@@ -194,35 +206,41 @@ class Renewal(msgspec.Struct, frozen=True):
     ca_path: str = msgspec.field(name="authority")
 
 
-class WriteFilesParams(CertificateParams, frozen=True, kw_only=True):
-    """The certificates to renew, or the phase of a replacement."""
-
-    ACTION = "certificates.write"
-    CONFIRMED = True
-
-    renewals: tuple[Renewal, ...] = ()
-    added_names: tuple[tuple[str, tuple[str, ...]], ...] = ()  # paths, each with the names that its certificate gains
-
-
-class WriteFiles:
+class WriteFiles(Converge):
     """Replace certificates, keys and kubeconfigs on a host."""
 
-    params = WriteFilesParams
+    name = "certificates.write"
+    label = "write certificates"
 
-    def probe(self, reader: ClusterReader, step: Step[WriteFilesParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """The certificates to renew, or the phase of a replacement."""
+
+        CONFIRMED = True
+
+        renewals: tuple[Renewal, ...] = ()
+        added_names: tuple[
+            tuple[str, tuple[str, ...]], ...
+        ] = ()  # paths, each with the names that its certificate gains
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        files: list[str] | None  # those that have to change, or None if the replacement is in another phase
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_host(reader, step.node)
         changes = self._changes(reader, step, host)
-        return {"files": changes and list(dict.fromkeys(host.short_path(change.path) for change in changes))}
+        if changes is None:
+            return self.Facts(files=None)
+        return self.Facts(files=list(dict.fromkeys(host.short_path(change.path) for change in changes)))
 
-    def decide(self, facts: Facts, step: Step[WriteFilesParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when no file is left to change."""
-        if facts["files"] is None:
+        if facts.files is None:
             return superseded() if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
-        if facts["files"]:
-            return Needed(names(facts["files"], 20), again=True)
+        if facts.files:
+            return Needed(names(facts.files, 20), again=True)
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
 
-    def apply(self, writer: ClusterWriter, step: Step[WriteFilesParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         source, phase, host = step.params.source, step.params.phase, read_host(writer, step.node)
         issuer = cache(partial(_issuer, writer, source))
         cross = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
@@ -248,10 +266,10 @@ class WriteFiles:
             for path, content in files.items()
         )
         run.guard()
-        run_script(writer, step.node, "install_files.sh", step.params.plan, lines=lines)
+        run_script(writer, step.node, "install_files.sh", plan=step.params.plan, lines=lines)
 
     def _changes(
-        self, reader: ClusterReader, step: Step[WriteFilesParams], host: HostCertificates
+        self, reader: ClusterReader, step: Step[Params], host: HostCertificates
     ) -> Sequence[FileChange] | None:
         """Return what is left to change; None if the replacement is not in the step's phase."""
         if phase := step.params.phase:
@@ -264,39 +282,41 @@ class WriteFiles:
         ]
 
 
-class RestartReadersParams(CertificateParams, frozen=True, kw_only=True):
-    """How a control plane node restarts. On a worker, only the kubelet restarts."""
-
-    ACTION = "certificates.restart"
-
-    peers: tuple[tuple[str, str], ...] = ()  # the other control plane nodes with `ADDRESS:PORT`, if one must be up
-    detour: bool = False  # redirect new connections to one of them during the restart
-    service: str = ""  # the address of the `kubernetes` Service
-    #: A change of the etcd leader fails the reads in flight, and only new CAs need an etcd restart.
-    #: Source: etcd, "Transport security model": certificates are read again for each connection.
-    spare_etcd: bool = False
-
-
-class RestartReaders:
+class RestartReaders(Converge):
     """Restart the components that read the changed files. The restart continues even if this process dies."""
 
-    params = RestartReadersParams
+    name = "certificates.restart"
+    label = "restart components"
 
-    def probe(self, reader: ClusterReader, step: Step[RestartReadersParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """How a control plane node restarts. On a worker, only the kubelet restarts."""
+
+        peers: tuple[tuple[str, str], ...] = ()  # the other control plane nodes with `ADDRESS:PORT`, if one must be up
+        detour: bool = False  # redirect new connections to one of them during the restart
+        service: str = ""  # the address of the `kubernetes` Service
+        #: A change of the etcd leader fails the reads in flight, and only new CAs need an etcd restart.
+        #: Source: etcd, "Transport security model": certificates are read again for each connection.
+        spare_etcd: bool = False
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        pending: bool  # files have changed since the last restart
+        trace: str  # the `JobStatus.state` of the restart
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
-        return {"pending": pending, "trace": reader.job_status(step.node, _job(step)).state if pending else ""}
+        return self.Facts(pending=pending, trace=reader.job_status(step.node, _job(step)).state if pending else "")
 
-    def decide(self, facts: Facts, step: Step[RestartReadersParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the components have restarted since the last change."""
         what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
-        return Needed(what) if facts["pending"] or not previous else Done(what)
+        return Needed(what) if facts.pending or not previous else Done(what)
 
-    def apply(self, writer: ClusterWriter, step: Step[RestartReadersParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params, peer = step.params, ""
-        if params.peers and facts["trace"] != "running":
+        if params.peers and facts.trace != "running":
             if serves(writer, step.node):  # otherwise no client is affected, and the restart may be the repair
                 if not params.spare_etcd:
-                    wait_for_quorum_without(writer, step, facts, run)
+                    wait_for_quorum_without(writer, step, facts.trace, run)
                 peer = self._wait_for_peer(writer, step, run)
             else:
                 peer = _serving_peer(writer, params)
@@ -306,17 +326,18 @@ class RestartReaders:
             steady_s = NOTICE_S if params.peers else 0
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
         # A resumed run finds the command by its arguments. The peer may differ by then, so it is passed in a file.
-        if facts["trace"] != "running":
-            run_script(writer, step.node, "note_peer.sh", peer if params.detour else "")
-        argv = ["sh", "-c", script(__file__, "restart.sh"), "sh", params.service, str(steady_s)]
-        argv += ["spare"] if params.spare_etcd else []
+        if facts.trace != "running":
+            run_script(writer, step.node, "note_peer.sh", peer=peer if params.detour else "")
+        spare_etcd = ["spare"] if params.spare_etcd else []
+        restart = script(__file__, "restart.sh")
+        argv = invocation(restart, service=params.service, steady_s=str(steady_s), spare_etcd=spare_etcd)
         done = writer.run_to_completion(step.node, argv, _job(step), timeout_s=step.timeout_s or 600.0, restart=True)
         if "no detour" in done.text:
             why = "cannot redirect clients with iptables; requests may have failed until the load balancer noticed"
             run.emit("step.waiting", level="warning", why=why)
         check_result(writer.host(step.node), done, remedy=f"fix the problem on {step.node}, then resume")
 
-    def _wait_for_peer(self, writer: ClusterWriter, step: Step[RestartReadersParams], run: StepContext) -> str:
+    def _wait_for_peer(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> str:
         found = [""]
 
         def check() -> str:
@@ -331,7 +352,7 @@ class RestartReaders:
         return found[0]
 
 
-def _serving_peer(reader: ClusterReader, params: RestartReadersParams) -> str:
+def _serving_peer(reader: ClusterReader, params: RestartReaders.Params) -> str:
     return next((address for node, address in params.peers if serves(reader, node)), "")
 
 
@@ -339,22 +360,25 @@ def _job(step: Step[Any]) -> JobId:
     return JobId(step.params.plan, step.id)
 
 
-class UpdateKubeconfigParams(CertificateParams, frozen=True, kw_only=True):
-    """The user's kubeconfig context, and what changes in it."""
-
-    ACTION = "certificates.kubeconfig"
-
-    files: tuple[str, ...]
-    context: str
-    fingerprint: str = ""  # of the certificate that is replaced; "" if the user keeps the credentials
-
-
-class UpdateKubeconfig:
+class UpdateKubeconfig(Converge):
     """Update the CAs and the client certificate in the user's kubeconfig."""
 
-    params = UpdateKubeconfigParams
+    name = "certificates.kubeconfig"
+    label = "update your kubeconfig"
 
-    def probe(self, reader: ClusterReader, step: Step[UpdateKubeconfigParams]) -> Facts:
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """The user's kubeconfig context, and what changes in it."""
+
+        files: tuple[str, ...]
+        context: str
+        fingerprint: str = ""  # of the certificate that is replaced; "" if the user keeps the credentials
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        trust: str  # the CAs that the kubeconfig should have, or "" if it has them
+        login: bool  # it has the old certificate
+        paths: list[str]  # the files that change
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         own = read_own(step.params.files, step.params.context)
         trust = self._trust(reader, step.params, own)
         login = bool(own.client and own.client.fingerprint == step.params.fingerprint)
@@ -363,19 +387,19 @@ class UpdateKubeconfig:
             paths.append(own.ca.path)
         if login:
             paths.append(own.certificate.path)
-        return {"trust": trust, "login": login, "paths": [str(path) for path in dict.fromkeys(paths)]}
+        return self.Facts(trust=trust, login=login, paths=[str(path) for path in dict.fromkeys(paths)])
 
-    def decide(self, facts: Facts, step: Step[UpdateKubeconfigParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the context has the CAs of the phase, and no longer the old certificate."""
-        if facts["trust"] or facts["login"] or (step.params.phase and not previous):
-            return Needed(f"{', '.join(facts['paths'])} on this machine; a backup is kept next to it")
+        if facts.trust or facts.login or (step.params.phase and not previous):
+            return Needed(f"{', '.join(facts.paths)} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
 
-    def apply(self, writer: ClusterWriter, step: Step[UpdateKubeconfigParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
         own = read_own(params.files, params.context)
-        new: dict[Credential, bytes] = {own.ca: facts["trust"].encode()} if facts["trust"] else {}
-        if facts["login"] and own.client:
+        new: dict[Credential, bytes] = {own.ca: facts.trust.encode()} if facts.trust else {}
+        if facts.login and own.client:
             admin = read_host(writer, step.node).file(ADMIN_CONF)
             if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
                 certificate, key = admin.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
@@ -389,7 +413,7 @@ class UpdateKubeconfig:
         run.guard()
         replace_credentials(new, params.plan)
 
-    def _trust(self, reader: ClusterReader, params: UpdateKubeconfigParams, own: OwnKubeconfig) -> str:
+    def _trust(self, reader: ClusterReader, params: UpdateKubeconfig.Params, own: OwnKubeconfig) -> str:
         """Return the CAs that the context has to trust; "" if it already trusts them."""
         if params.phase is None:
             return ""
@@ -398,28 +422,29 @@ class UpdateKubeconfig:
         return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
 
 
-class FinishReplacementParams(CertificateParams, frozen=True, kw_only=True):
-    """The end of a replacement."""
-
-    ACTION = "certificates.finish"
-
-
-class FinishReplacement:
+class FinishReplacement(Converge):
     """Remove the staged CAs from a control plane node."""
 
-    params = FinishReplacementParams
+    name = "certificates.finish"
+    label = "finish the replacement"
 
-    def probe(self, reader: ClusterReader, step: Step[FinishReplacementParams]) -> Facts:
-        return {"began": sorted(read_replacement(reader, step.node).began)}
+    class Params(CertificateParams, frozen=True, kw_only=True):
+        """The end of a replacement."""
 
-    def decide(self, facts: Facts, step: Step[FinishReplacementParams], previous: Previous) -> Decision:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        began: list[str]  # the phases that have begun on the node
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(began=sorted(read_replacement(reader, step.node).began))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the staging directory is gone."""
-        if previous and facts["began"] and Phase.DROP not in facts["began"]:
+        if previous and facts.began and Phase.DROP not in facts.began:
             return superseded()
-        if facts["began"] or not previous:
+        if facts.began or not previous:
             return Needed(f"remove {STAGE_DIRECTORY}")
         return Done("no copy of a new key is left")
 
-    def apply(self, writer: ClusterWriter, step: Step[FinishReplacementParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         run_script(writer, step.node, "remove_stage.sh")

@@ -15,10 +15,10 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.cluster import order
 from orchestrator.commands.cluster.host_steps import CAUSE, failing_unit, read_activity
 from orchestrator.commands.cluster.order import LEFT_OUT, STOPPED, ApplicationState, StagedApplication
+from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.causes import MOST, find_causes, why_short
@@ -26,7 +26,7 @@ from orchestrator.kube.evictions import pod_path
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
-from orchestrator.maintenance.health.health_gate import LeaseAge, node_problem
+from orchestrator.maintenance.health.leases import LeaseAge, node_problem
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.text import elapsed, names, shorten
 
@@ -53,19 +53,18 @@ def _is_tainted(node: Node) -> bool:
 class ApiProbe:
     """Detects quickly that the API is down. Other requests would wait a minute for it."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self) -> None:
         self._last = (-math.inf, "")
 
-    def why(self, reader: ClusterReader) -> str:
+    def why(self, reader: ClusterReader, clock: Clock) -> str:
         """Return why the API is unreachable; "" if it responds."""
         at, why = self._last
-        if self._clock.now() - at < SILENT_S:
+        if clock.now() - at < SILENT_S:
             return why
         try:
             reader.ping_api()
         except ApiError as err:
-            self._last = (self._clock.now(), str(err))
+            self._last = (clock.now(), str(err))
             return str(err)
         return ""
 
@@ -73,74 +72,80 @@ class ApiProbe:
 # ---- the stop -------------------------------------------------------------------------------------------------------
 
 
-class TaintNodesParams(Params, frozen=True):
-    """All nodes."""
-
-    ACTION = "power.taint"
-    ON_NODE = False
-
-
-class TaintNodes:
+class TaintNodes(Converge):
     """Keep new pods off all nodes."""
 
-    params = TaintNodesParams
+    name = "power.taint"
+    label = "taint all nodes"
+    doing = "tainting the nodes of the"
+    quick = True
 
-    def probe(self, reader: ClusterReader, step: Step[TaintNodesParams]) -> Facts:
-        return {"open": [node.name for node in reader.nodes() if not _is_tainted(node)]}
+    class Params(StepParams, frozen=True):
+        """All nodes."""
 
-    def decide(self, facts: Facts, step: Step[TaintNodesParams], previous: Previous) -> Decision:
-        return Needed(str(STOPPED), again=True) if facts["open"] else Done("all are tainted")
+        ON_NODE = False
 
-    def apply(self, writer: ClusterWriter, step: Step[TaintNodesParams], facts: Facts, run: StepContext) -> None:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        open: list[str]  # the nodes without the taint
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(open=[node.name for node in reader.nodes() if not _is_tainted(node)])
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed(str(STOPPED), again=True) if facts.open else Done("all are tainted")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        run_all(facts["open"], lambda name: writer.add_taint(writer.node(name), STOPPED))
+        run_all(facts.open, lambda name: writer.add_taint(writer.node(name), STOPPED))
 
 
-class DeletePodsParams(Params, frozen=True):
-    """The applications of one stage."""
-
-    ACTION = "power.delete"
-    ON_NODE = False
-
-    applications: tuple[StagedApplication, ...]
-    nodes: tuple[str, ...]  # the nodes that stop; pods and volumes on other nodes are left alone
-    volumes: tuple[str, ...] = ()  # the volumes to unmount, by their names in a node's status
-
-
-class DeletePods:
+class DeletePods(Converge):
     """Delete the pods of applications, and wait until they have terminated and their volumes are unmounted.
 
     Pods are not evicted, because a PDB keeps an application available, and these are meant to stop.
     Source: `attachdetach/reconciler`: a volume leaves the status of its node once it is unmounted, before the detach.
     """
 
-    params = DeletePodsParams
+    name = "power.delete"
+    label = "delete the pods of stage"
+    doing = "deleting pods of the"
+    label_has_mark = True
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(StepParams, frozen=True):
+        """The applications of one stage."""
 
-    def _left(self, reader: ClusterReader, params: DeletePodsParams) -> dict[StagedApplication, list[Pod]]:
+        ON_NODE = False
+
+        applications: tuple[StagedApplication, ...]
+        nodes: tuple[str, ...]  # the nodes that stop; pods and volumes on other nodes are left alone
+        volumes: tuple[str, ...] = ()  # the volumes to unmount, by their names in a node's status
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        pods: list[str]  # those that are left
+        attached: list[str]  # the volumes that are still attached
+
+    def _left(self, reader: ClusterReader, params: DeletePods.Params) -> dict[StagedApplication, list[Pod]]:
         def occupies(pod: Pod) -> bool:
-            ending = pod.deleting_since is not None and pod.kept_s(self._clock.wall()) is None
+            ending = pod.deleting_since is not None and pod.kept_s(self.clock.wall()) is None
             return pod.node in params.nodes and (ending or not pod.finished)
 
         groups = order.group_pods(filter(occupies, reader.pods()), reader.workloads())
         return {each: groups[each.key] for each in params.applications if each.key in groups}
 
-    def probe(self, reader: ClusterReader, step: Step[DeletePodsParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
         nodes = [node for node in reader.nodes() if node.name in params.nodes] if params.volumes else []
-        return {
-            "pods": [pod.key for pods in self._left(reader, params).values() for pod in pods],
-            "attached": [volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
-        }
+        return self.Facts(
+            pods=[pod.key for pods in self._left(reader, params).values() for pod in pods],
+            attached=[volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
+        )
 
-    def decide(self, facts: Facts, step: Step[DeletePodsParams], previous: Previous) -> Decision:
-        if facts["pods"]:
-            return Needed(names(facts["pods"], 3), again=True)
-        return Needed(f"still attached: {names(facts['attached'], 2)}") if facts["attached"] else Done("stopped")
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.pods:
+            return Needed(names(facts.pods, 3), again=True)
+        return Needed(f"still attached: {names(facts.attached, 2)}") if facts.attached else Done("stopped")
 
-    def apply(self, writer: ClusterWriter, step: Step[DeletePodsParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def delete(pod: Pod) -> None:
             answer = writer.delete(pod, grace_s=None, timeout_s=REQUEST_S)
             if isinstance(answer, Denied):
@@ -158,65 +163,66 @@ class DeletePods:
         poll_until_clear(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
 
 
-class ResignParams(Params, frozen=True):
-    """The lease of the controller managers, all of which have stopped."""
-
-    ACTION = "power.resign"
-    ON_NODE = False
-
-
-class Resign:
+class Resign(RunOnce):
     """Try to release the stopped leader's lease. Otherwise the next leader waits 15 s after the start.
 
     Source: kube-scheduler does this when it exits, kube-controller-manager does not. client-go's leader election
     takes a lease without a holder at once.
     """
 
-    params = ResignParams
+    name = "power.resign"
+    label = "release the leader lease"
+    quick = True
 
-    def __init__(self) -> None:
-        self._tried: set[str] = set()
+    class Params(StepParams, frozen=True):
+        """The lease of the controller managers, all of which have stopped."""
 
-    def probe(self, reader: ClusterReader, step: Step[ResignParams]) -> Facts:
-        return {}
+        ON_NODE = False
 
-    def decide(self, facts: Facts, step: Step[ResignParams], previous: Previous) -> Decision:
-        return Done("tried") if step.id in self._tried else Needed("for a faster start")
+    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("for a faster start")
 
-    def apply(self, writer: ClusterWriter, step: Step[ResignParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
         run.guard()
         with contextlib.suppress(ApiError):
             writer.ping_api()
             writer.objects().merge(f"{_LEASES}/{CONTROLLER_MANAGER}", {"spec": {"holderIdentity": ""}})
-        self._tried.add(step.id)
+
+    def result(self, facts: StepFacts, step: Step[Any]) -> str:
+        return "tried"
 
 
 # ---- the start ------------------------------------------------------------------------------------------------------
 
 
-class AwaitNodesParams(Params, frozen=True):
-    """The nodes that were started."""
-
-    ACTION = "power.nodes"
-    ON_NODE = False
-
-    nodes: dict[str, tuple[str, ...]]  # name -> the units that were started there
-    absent: tuple[str, ...] = ()  # the hosts that were left out
-
-
-class AwaitNodes:
+class AwaitNodes(Wait):
     """Wait until the nodes are Ready, and have updated the status of their pods.
 
     At first, the API still has the state from before the stop, in which all nodes and pods are ready.
     """
 
-    params = AwaitNodesParams
+    name = "power.nodes"
+    label = "wait for the nodes"
+    doing = "waiting for the nodes of the"
 
-    def __init__(self, clock: Clock, api_probe: ApiProbe) -> None:
-        self._leases = LeaseAge(clock)
-        self._api_probe = api_probe
+    class Params(StepParams, frozen=True):
+        """The nodes that were started."""
 
-    def _problem(self, reader: ClusterReader, params: AwaitNodesParams, name: str) -> str:
+        ON_NODE = False
+
+        nodes: dict[str, tuple[str, ...]]  # name -> the units that were started there
+        absent: tuple[str, ...] = ()  # the hosts that were left out
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        problems: list[str]
+        silent: bool  # the API is down
+        late: list[str]  # the nodes with problems
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._leases = LeaseAge(self.clock)
+
+    def _problem(self, reader: ClusterReader, params: AwaitNodes.Params, name: str) -> str:
         if find_node(reader, name) is None:
             return ""
         if problem := node_problem(self._leases, reader, name):
@@ -227,44 +233,34 @@ class AwaitNodes:
         old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
         return f"{name} has not yet updated the status of {names(old, 1)}" if old else ""
 
-    def probe(self, reader: ClusterReader, step: Step[AwaitNodesParams]) -> Facts:
-        if why := self._api_probe.why(reader):
-            return {"problems": [why], "silent": True, "late": []}
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        if why := self.tools.shared(ApiProbe).why(reader, self.clock):
+            return self.Facts(problems=[why], silent=True, late=[])
         problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
         late = [name for name, problem in problems.items() if problem]
-        return {"problems": [problems[name] for name in late], "silent": False, "late": late}
+        return self.Facts(problems=[problems[name] for name in late], silent=False, late=late)
 
-    def decide(self, facts: Facts, step: Step[AwaitNodesParams], previous: Previous) -> Decision:
-        if not facts["problems"]:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.problems:
             return Done("all are Ready")
-        return Needed(_NO_API if facts["silent"] and not previous else names(facts["problems"], 2))
+        return Needed(_NO_API if facts.silent and not previous else names(facts.problems, 2))
 
-    def apply(self, writer: ClusterWriter, step: Step[AwaitNodesParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def problems() -> str:
             nonlocal facts
             facts = self.probe(writer, step)
-            return names(facts["problems"], 2)
+            return names(facts.problems, 2)
 
         problem = poll_until_clear(run, problems, step.timeout_s or math.inf)
-        if 0 < len(facts["late"]) < len(step.params.nodes):  # all applications wait for these few
-            without_them = start_command([*step.params.absent, *facts["late"]])
+        if 0 < len(facts.late) < len(step.params.nodes):  # all applications wait for these few
+            without_them = start_command([*step.params.absent, *facts.late])
             raise GoalNotReached(
                 f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
                 remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
             )
 
 
-class AwaitApplicationsParams(Params, frozen=True):
-    """The applications to wait for."""
-
-    ACTION = "power.applications"
-    ON_NODE = False
-
-    applications: tuple[StagedApplication, ...] | None  # None without a record: all, with their desired replicas
-    nodes: tuple[str, ...]  # the nodes that were started
-
-
-def read_application_states(reader: ClusterReader, params: AwaitApplicationsParams) -> tuple[ApplicationState, ...]:
+def read_application_states(reader: ClusterReader, params: AwaitApplications.Params) -> tuple[ApplicationState, ...]:
     """Compare the applications with their state before the stop."""
     pods, workloads, known = reader.pods(), reader.workloads(), {node.name for node in reader.nodes()}
     applications = params.applications
@@ -283,70 +279,82 @@ def _first_cause(reader: ClusterReader, short: Sequence[ApplicationState]) -> st
     return f"{causes[0].of}: {shorten(causes[0].says, CAUSE)}" if causes else ""
 
 
-class AwaitApplications:
+class AwaitApplications(Wait):
     """Wait until each application has as many ready pods as before."""
 
-    params: type[Params] = AwaitApplicationsParams
+    name = "power.applications"
+    label = "wait for all applications"
+    doing = "waiting for the applications of the"
 
-    def __init__(self, api_probe: ApiProbe) -> None:
-        self._api_probe = api_probe
+    class Params(StepParams, frozen=True):
+        """The applications to wait for."""
+
+        ON_NODE = False
+
+        applications: tuple[StagedApplication, ...] | None  # None without a record: all, with their desired replicas
+        nodes: tuple[str, ...]  # the nodes that were started
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        problem: str
+        silent: bool  # the API is down
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        if why := self._api_probe.why(reader):
-            return {"problem": why, "silent": True}
+        if why := self.tools.shared(ApiProbe).why(reader, self.clock):
+            return self.Facts(problem=why, silent=True)
         short = [each for each in read_application_states(reader, step.params) if not each.is_ready]
         cause = _first_cause(reader, short)
-        return {"problem": "; ".join(filter(None, [names([*map(str, short)]), cause])), "silent": False}
+        return self.Facts(problem="; ".join(filter(None, [names([*map(str, short)]), cause])), silent=False)
 
     def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
-        if not facts["problem"]:
+        if not facts.problem:
             return Done("all are ready")
-        return Needed(_NO_API if facts["silent"] and not previous else facts["problem"])
+        return Needed(_NO_API if facts.silent and not previous else facts.problem)
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        poll_until_clear(run, lambda: self.probe(writer, step)["problem"], step.timeout_s or math.inf)
+        poll_until_clear(run, lambda: self.probe(writer, step).problem, step.timeout_s or math.inf)
 
 
-class AdmitParams(AwaitApplicationsParams, frozen=True):
-    """The applications of one stage."""
-
-    ACTION = "power.admit"
-
-    patience_s: float  # after this time, the next stage starts anyway
-
-
-class Admit(AwaitApplications):
+class Admit(RunOnce):
     """Let the scheduler place the pods of one stage on any node, and wait for them.
 
     The wait is limited, because the order may be wrong: a database may need an operator of a later stage.
     Source: core/v1, `ValidatePodUpdate`: tolerations may be added to a pod.
     """
 
-    params = AdmitParams
+    name = "power.admit"
+    label = "start the applications of stage"
+    doing = "starting applications of the"
+    label_has_mark = True
 
-    def __init__(self, api_probe: ApiProbe) -> None:
-        super().__init__(api_probe)
-        self._waited: set[str] = set()
+    class Params(AwaitApplications.Params, frozen=True):
+        """The applications of one stage."""
 
-    def decide(self, facts: Facts, step: Step[AdmitParams], previous: Previous) -> Decision:
-        if facts["problem"] and step.id in self._waited:
-            return Done(f"not yet ready: {facts['problem']}")
-        return super().decide(facts, step, previous)
+        patience_s: float  # after this time, the next stage starts anyway
 
-    def apply(self, writer: ClusterWriter, step: Step[AdmitParams], facts: Facts, run: StepContext) -> None:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> AwaitApplications.Facts:
+        return AwaitApplications(self.tools).probe(reader, step)
+
+    def decide(self, facts: AwaitApplications.Facts, step: Step[Params], previous: Previous) -> Decision:
+        return AwaitApplications(self.tools).decide(facts, step, previous)
+
+    def apply(
+        self, writer: ClusterWriter, step: Step[Params], facts: AwaitApplications.Facts, run: StepContext
+    ) -> None:
         applications = step.params.applications or ()
         run.guard()
         self._close_other_nodes(writer, step.params.nodes)
 
         def admit_next() -> str:
             refusal = self._admit(writer, applications, run.waiting, in_order=True)
-            problem = self.probe(writer, step)["problem"]
+            problem = self.probe(writer, step).problem
             return f"{problem.partition('; ')[0]}; {refusal}" if problem and refusal else problem
 
         if problem := poll_until_clear(run, admit_next, step.params.patience_s):
             self._admit(writer, applications, run.waiting, in_order=False)
             run.emit("power.late", level="warning", why=problem)
-        self._waited.add(step.id)
+
+    def result(self, facts: AwaitApplications.Facts, step: Step[Params]) -> str:
+        return "its pods may start"
 
     def _close_other_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
         """Keep the admitted pods off the nodes that were not `started`. Those still count as Ready for a while.
@@ -385,37 +393,39 @@ class Admit(AwaitApplications):
         return next((str(outcome.error) for outcome in attempt_all(due, tolerate) if outcome.error), "")
 
 
-class UntaintNodesParams(Params, frozen=True):
-    """All nodes except the skipped ones."""
-
-    ACTION = "power.untaint"
-    ON_NODE = False
-
-    absent: tuple[str, ...] = ()  # these keep their taint, which shows that they are still stopped
-
-
-class UntaintNodes:
+class UntaintNodes(Converge):
     """Remove the taint, so that any pod can be scheduled again."""
 
-    params = UntaintNodesParams
+    name = "power.untaint"
+    label = "remove the taint"
+    quick = True
 
-    def __init__(self, api_probe: ApiProbe) -> None:
-        self._api_probe = api_probe
+    class Params(StepParams, frozen=True):
+        """All nodes except the skipped ones."""
 
-    def probe(self, reader: ClusterReader, step: Step[UntaintNodesParams]) -> Facts:
-        if self._api_probe.why(reader):
-            return {"tainted": None}
-        return {"tainted": [n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]}
+        ON_NODE = False
 
-    def decide(self, facts: Facts, step: Step[UntaintNodesParams], previous: Previous) -> Decision:
-        if facts["tainted"] is None:
+        absent: tuple[str, ...] = ()  # these keep their taint, which shows that they are still stopped
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        tainted: list[str] | None  # None while the API is down
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        if self.tools.shared(ApiProbe).why(reader, self.clock):
+            return self.Facts(tainted=None)
+        return self.Facts(
+            tainted=[n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.tainted is None:
             return Needed(_NO_API, again=True)
-        return Needed(str(STOPPED), again=True) if facts["tainted"] else Done("none is tainted")
+        return Needed(str(STOPPED), again=True) if facts.tainted else Done("none is tainted")
 
-    def apply(self, writer: ClusterWriter, step: Step[UntaintNodesParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         # The stop could not release its lock. The next run would otherwise wait for it to expire.
         lease = (writer.objects().found(_RUN_LOCK) or {}).get("metadata", {})
         if lease.get("annotations", {}).get(RUN_ANNOTATION, "").startswith(STOP):
             writer.objects().remove(_RUN_LOCK, lease["uid"])
-        run_all(facts["tainted"] or (), lambda name: writer.remove_taint(writer.node(name), STOPPED))
+        run_all(facts.tainted or (), lambda name: writer.remove_taint(writer.node(name), STOPPED))

@@ -16,7 +16,7 @@ from orchestrator.cli.output import say, warn, write_stderr
 from orchestrator.commands.cluster import command as power
 from orchestrator.commands.cluster import order, output
 from orchestrator.commands.cluster import plan as planner
-from orchestrator.commands.cluster.api_steps import AwaitApplicationsParams, UntaintNodesParams, read_application_states
+from orchestrator.commands.cluster.api_steps import AwaitApplications, UntaintNodes, read_application_states
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
@@ -163,11 +163,11 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
     """Return the result of a start: its extra JSON fields, its text, and the exit code."""
-    waited = next(outcome.plan.steps_of(AwaitApplicationsParams), None)
+    waited = next(outcome.plan.steps_of(AwaitApplications.Params), None)
     if waited is None or not shown:
         return {}, "", 0
     states = read_application_states(app.reader, waited.params)
-    absent = next(outcome.plan.steps_of(UntaintNodesParams)).params.absent
+    absent = next(outcome.plan.steps_of(UntaintNodes.Params)).params.absent
     text = output.started_text(states, absent, outcome.took_s if outcome.run else None)
     return output.document([(each.application, each.ready) for each in states]), text, 0
 

@@ -16,7 +16,7 @@ from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.cluster import checks, order
 from orchestrator.commands.cluster.api_steps import START, STOP, start_command
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
-from orchestrator.commands.cluster.host_steps import ForgetRecordParams, WriteRecordParams, read_notes
+from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_notes
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
 from orchestrator.commands.cluster.survey import CLOCK_S, PowerSurvey, survey
@@ -204,8 +204,8 @@ def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blo
 def check_not_superseded(app: Connection, run: str) -> None:
     """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone."""
     known = journal.read(runs.directory(run))
-    written = [step for step in known.plan.steps_of(WriteRecordParams) if step.id in known.done]
-    forgetting = any(step.id in known.previous for step in known.plan.steps_of(ForgetRecordParams))
+    written = [step for step in known.plan.steps_of(WriteRecord.Params) if step.id in known.done]
+    forgetting = any(step.id in known.previous for step in known.plan.steps_of(ForgetRecord.Params))
     if known.ended or known.last == "released" or not written or forgetting:
         return
     app.use_cluster_of_run(known)

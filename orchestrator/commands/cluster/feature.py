@@ -1,30 +1,7 @@
-"""`cluster stop` and `cluster start`."""
+"""`cluster`."""
 
-from orchestrator.features import Actions, Command, Feature, Run, Tools
+from orchestrator.features import Command, Feature, Run
 from orchestrator.kube import permissions as need
-
-
-def _actions(tools: Tools) -> Actions:
-    from orchestrator.commands.cluster import api_steps, host_steps
-
-    api_probe = api_steps.ApiProbe(tools.clock)
-    return (
-        host_steps.WriteRecord(),
-        api_steps.TaintNodes(),
-        api_steps.DeletePods(tools.clock),
-        host_steps.Halt(),
-        api_steps.Resign(),
-        host_steps.Unmount(),
-        host_steps.Flush(),
-        host_steps.Wake(),
-        host_steps.AwaitServer(),
-        api_steps.AwaitNodes(tools.clock, api_probe),
-        api_steps.Admit(api_probe),
-        api_steps.UntaintNodes(api_probe),
-        api_steps.AwaitApplications(api_probe),
-        host_steps.ForgetRecord(),
-    )
-
 
 FEATURE = Feature(
     commands=(
@@ -57,38 +34,6 @@ FEATURE = Feature(
             ),
         )
     },
-    steps={
-        "power.record": "record the cluster's state",
-        "power.taint": "taint all nodes",
-        "power.delete": "delete the pods of stage",
-        "power.halt": "stop",
-        "power.resign": "release the leader lease",
-        "power.unmount": "unmount volumes",
-        "power.flush": "sync disks",
-        "power.wake": "start",
-        "power.server": "wait for the API server",
-        "power.nodes": "wait for the nodes",
-        "power.admit": "start the applications of stage",
-        "power.untaint": "remove the taint",
-        "power.applications": "wait for all applications",
-        "power.forget": "remove the record",
-    },
-    doing={
-        "power.taint": "tainting the nodes of the",
-        "power.delete": "deleting pods of the",
-        "power.halt": "stopping pods and services on",
-        "power.unmount": "unmounting volumes on",
-        "power.wake": "starting services on",
-        "power.server": "waiting for the API server of",
-        "power.nodes": "waiting for the nodes of the",
-        "power.admit": "starting applications of the",
-        "power.applications": "waiting for the applications of the",
-    },
-    marked=frozenset({"power.delete", "power.halt", "power.wake", "power.admit"}),
-    quick=frozenset(
-        {"power.record", "power.taint", "power.resign", "power.wake", "power.untaint", "power.forget", "power.flush"}
-    ),
-    actions=_actions,
     runs={
         "cluster-stop": Run(
             undo="commands.cluster.plan:undo",

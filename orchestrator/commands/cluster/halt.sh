@@ -1,6 +1,7 @@
 # $1 units; $2 seconds for a unit to stop; $3 … containers, as ID=SECONDS
 # Units come first: a kubelet would start the containers again.
 . ./commands/cluster/units.sh; . ./commands/cluster/runtime.sh
+# Parameters: units patience_s containers...
 patience=$2; shift 2
 for unit in $given; do hold "$unit" || exit; done
 for unit in $given; do

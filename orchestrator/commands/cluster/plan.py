@@ -11,12 +11,12 @@ from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, 
 from orchestrator.commands.cluster import api_steps, host_steps
 from orchestrator.commands.cluster.api_steps import START, STOP
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
-from orchestrator.commands.cluster.host_steps import GRACE_S, HaltParams, WakeParams
+from orchestrator.commands.cluster.host_steps import GRACE_S, Halt, Wake
 from orchestrator.commands.cluster.order import STAGES, STORAGE, SYSTEM, RunningCluster, StagedApplication, group_pods
-from orchestrator.engine.plan import Blocked, Params, Plan, PlanBuilder, Previous
+from orchestrator.engine.plan import Blocked, Plan, PlanBuilder, Previous, StepParams
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.backups import plan as backups
-from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.health.steps import HealthGate
 
 #: Used instead of a node name for steps that concern all nodes.
 CLUSTER = "cluster"
@@ -60,20 +60,20 @@ def stop(request: StopRequest) -> Plan:
     record = request.record
     build = _PowerBuilder(record.plan, request.hosts, request.timeout_s, cluster_name=request.cluster_name)
     build.waves += request.backup.waves if request.backup else ()
-    build.on(build.control_plane_hosts, host_steps.WriteRecordParams(record=record))
+    build.on(build.control_plane_hosts, host_steps.WriteRecord.Params(record=record))
 
     staying: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
     if request.running:
-        build.on_cluster(api_steps.TaintNodesParams())
+        build.on_cluster(api_steps.TaintNodes.Params())
         staying = _delete_pods(build, record.applications, request.running)
 
     # From here on nothing starts a container again, marks a node as lost, or evicts its pods.
     build.on(request.hosts, lambda host: _components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER), "controllers")
     if request.running:
-        build.on_cluster(api_steps.ResignParams())
+        build.on_cluster(api_steps.Resign.Params())
     for stage in STAGES[: STAGES.index(STORAGE)]:
         build.halt_pods(staying[stage], stage)
-    build.on(build.nodes, host_steps.UnmountParams())
+    build.on(build.nodes, host_steps.Unmount.Params())
     build.halt_pods(staying[STORAGE], STORAGE)
     build.on(build.workers, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
     build.on(build.control_plane_hosts, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
@@ -82,7 +82,7 @@ def stop(request: StopRequest) -> Plan:
 
     first = [host for host in build.workers if host.name != request.here]
     for hosts in (first, [host for host in request.hosts if host not in first]):
-        build.on(hosts, host_steps.FlushParams(poweroff=request.poweroff))
+        build.on(hosts, host_steps.Flush.Params(poweroff=request.poweroff))
     return build.plan(STOP, f"stop the cluster {request.cluster_name}")
 
 
@@ -105,7 +105,7 @@ def _delete_pods(
         left = [each for each in left if each.stage != stage or each.stays]
         if going:
             volumes = tuple(sorted(volumes_of(going) - volumes_of(left)))
-            params = api_steps.DeletePodsParams(applications=going, nodes=build.node_names, volumes=volumes)
+            params = api_steps.DeletePods.Params(applications=going, nodes=build.node_names, volumes=volumes)
             build.on_cluster(params, stage, more_s=max(pod.grace_s for pod in pods_of(going)))
     return {stage: pods_of(each for each in left if each.stage == stage) for stage in STAGES}
 
@@ -115,20 +115,20 @@ def _static_pod(host: ClusterHost, component: str) -> str:
     return f"kube-system/{component}-{host.name}"
 
 
-def _components(host: ClusterHost, *components: str, patience_s: int = GRACE_S) -> HaltParams | None:
+def _components(host: ClusterHost, *components: str, patience_s: int = GRACE_S) -> Halt.Params | None:
     pods = tuple((_static_pod(host, name), patience_s) for name in components if name in host.static_pods)
     units = host.units_of(*components)
-    return HaltParams(units=units, pods=pods, patience_s=patience_s) if units or pods else None
+    return Halt.Params(units=units, pods=pods, patience_s=patience_s) if units or pods else None
 
 
 def _graces(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, int], ...]:
     return tuple((pod.key, int(pod.grace_s)) for pod in pods if pod.node == host.name)
 
 
-def _all_pods(host: ClusterHost, known: Iterable[Pod]) -> HaltParams | None:
+def _all_pods(host: ClusterHost, known: Iterable[Pod]) -> Halt.Params | None:
     """Return the step that leaves only the API server and etcd on a node."""
     spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
-    params = HaltParams(units=host.units_of(PROXY), pods=_graces(host, known), others=host.node, spared=spared)
+    params = Halt.Params(units=host.units_of(PROXY), pods=_graces(host, known), others=host.node, spared=spared)
     return params if params.others or params.units else None
 
 
@@ -139,10 +139,10 @@ def start(request: StartRequest) -> Plan:
     servers = [host for host in build.control_plane_hosts if host.has(API_SERVER)]
     if record:
         own = msgspec.structs.replace(record, plan=request.name)
-        build.on(build.control_plane_hosts, host_steps.WriteRecordParams(record=own))
+        build.on(build.control_plane_hosts, host_steps.WriteRecord.Params(record=own))
 
-    def wake(*components: str) -> Callable[[ClusterHost], Params | None]:
-        return lambda host: WakeParams(units=units) if (units := host.units_of(*components)) else None
+    def wake(*components: str) -> Callable[[ClusterHost], StepParams | None]:
+        return lambda host: Wake.Params(units=units) if (units := host.units_of(*components)) else None
 
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
     build.on(build.control_plane_hosts, wake(ETCD), ETCD)
@@ -150,25 +150,27 @@ def start(request: StartRequest) -> Plan:
         build.control_plane_hosts, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane"
     )
     if not request.obstacle:
-        build.on(servers, lambda host: host_steps.AwaitServerParams(units=host.all_units))
+        build.on(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
     build.on(build.workers, wake(CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "worker")
     if request.obstacle:
         return build.plan(START, "start the services of the cluster")
 
     units = {host.name: host.all_units for host in build.nodes}
-    build.on_cluster(api_steps.AwaitNodesParams(nodes=units, absent=request.absent))
+    build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, absent=request.absent))
     if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
         # The health check quotes a controller manager or scheduler that crashes on these hosts.
         planes = tuple(host.name for host in servers)
-        build.on_cluster(GateParams(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=planes))
+        build.on_cluster(
+            HealthGate.Params(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=planes)
+        )
     for stage in reversed(STAGES):
         if own_stage := tuple(each for each in (record.applications if record else ()) if each.stage == stage):
-            admit = api_steps.AdmitParams(applications=own_stage, nodes=build.node_names, patience_s=request.stage_s)
+            admit = api_steps.Admit.Params(applications=own_stage, nodes=build.node_names, patience_s=request.stage_s)
             build.on_cluster(admit, stage, more_s=request.stage_s)
-    build.on_cluster(api_steps.UntaintNodesParams(absent=request.absent))
+    build.on_cluster(api_steps.UntaintNodes.Params(absent=request.absent))
     applications = record.applications if record else None
-    build.on_cluster(api_steps.AwaitApplicationsParams(applications=applications, nodes=build.node_names))
-    build.on(build.control_plane_hosts if record else (), host_steps.ForgetRecordParams())
+    build.on_cluster(api_steps.AwaitApplications.Params(applications=applications, nodes=build.node_names))
+    build.on(build.control_plane_hosts if record else (), host_steps.ForgetRecord.Params())
     if request.of_run:
         return build.plan("release", f"undo {request.of_run}")
     return build.plan(START, "start the cluster")
@@ -176,7 +178,7 @@ def start(request: StartRequest) -> Plan:
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Start what a stop has stopped. If it never got that far, clean up after its snapshot."""
-    written = [step for step in plan.steps_of(host_steps.WriteRecordParams) if step.id in previous]
+    written = [step for step in plan.steps_of(host_steps.WriteRecord.Params) if step.id in previous]
     if not written:
         return backups.undo(run, plan, previous)
     record = written[0].params.record
@@ -199,11 +201,13 @@ class _PowerBuilder(PlanBuilder):
     def on(
         self,
         hosts: Iterable[ClusterHost],
-        params: Params | Callable[[ClusterHost], Params | None],
+        params: StepParams | Callable[[ClusterHost], StepParams | None],
         mark: str = "",
     ) -> None:
         """Add a wave of the hosts that have something to do."""
-        own: Mapping[str, Params | None] = {host.name: params(host) if callable(params) else params for host in hosts}
+        own: Mapping[str, StepParams | None] = {
+            host.name: params(host) if callable(params) else params for host in hosts
+        }
         lanes = [
             [self.step(name, each, self._limit(_longest_grace(each)), mark and f":{mark}")]
             for name, each in own.items()
@@ -214,9 +218,9 @@ class _PowerBuilder(PlanBuilder):
 
     def halt_pods(self, pods: Sequence[Pod], stage: str) -> None:
         """Add a wave that stops the containers of these pods."""
-        self.on(self.nodes, lambda host: HaltParams(pods=own) if (own := _graces(host, pods)) else None, stage)
+        self.on(self.nodes, lambda host: Halt.Params(pods=own) if (own := _graces(host, pods)) else None, stage)
 
-    def on_cluster(self, params: Params, mark: str = "", *, more_s: float = 0.0) -> None:
+    def on_cluster(self, params: StepParams, mark: str = "", *, more_s: float = 0.0) -> None:
         """Add a step that concerns all nodes."""
         self.wave([self.step(CLUSTER, params, self._limit(more_s), mark and f":{mark}")])
 
@@ -224,5 +228,5 @@ class _PowerBuilder(PlanBuilder):
         return self._timeout_s and self._timeout_s + more_s
 
 
-def _longest_grace(params: Params) -> float:
-    return max([params.patience_s, *dict(params.pods).values()]) if isinstance(params, HaltParams) else 0.0
+def _longest_grace(params: StepParams) -> float:
+    return max([params.patience_s, *dict(params.pods).values()]) if isinstance(params, Halt.Params) else 0.0

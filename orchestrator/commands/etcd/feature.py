@@ -1,27 +1,39 @@
-"""Declares the `etcd` group, and `etcd status`, `defrag` and `disarm`."""
+"""`etcd`."""
 
-from orchestrator.features import Actions, Command, Feature, Tools
+from orchestrator.features import Command, Feature, Run
 from orchestrator.kube import permissions as need
-
-
-def _actions(_: Tools) -> Actions:
-    from orchestrator.commands.etcd.steps import Compact, Defragment, DisarmAlarms
-
-    return Defragment(), Compact(), DisarmAlarms()
-
 
 FEATURE = Feature(
     commands=(
         Command("etcd", "Back up, restore and maintain etcd", group=True),
+        Command("etcd backup", "Take, verify and store a snapshot", "commands.etcd.backup.cli:backup"),
+        Command("etcd list", "List snapshots, newest first", "commands.etcd.backup.cli:listing"),
+        Command("etcd verify", "Check that a snapshot is intact", "commands.etcd.backup.cli:verify"),
+        Command("etcd diff", "Compare two snapshots, or one with the cluster", "commands.etcd.contents.cli:diff"),
+        Command("etcd pin", "Protect a snapshot from deletion", "commands.etcd.backup.cli:pin"),
+        Command("etcd prune", "Delete old snapshots by a retention policy", "commands.etcd.backup.cli:prune"),
+        Command("etcd drill", "Test a snapshot in a temporary etcd", "commands.etcd.drill.cli:drill"),
+        Command("etcd extract", "Extract objects from a snapshot as YAML", "commands.etcd.drill.cli:extract"),
+        Command("etcd restore", "Restore etcd from a snapshot", "commands.etcd.recovery.cli:restore"),
+        Command("etcd cleanup", "Delete the old data that a restore kept", "commands.etcd.recovery.cli:cleanup"),
+        Command(
+            "etcd replace-member",
+            "Replace a lost or damaged etcd member",
+            "commands.etcd.recovery.cli:replace_member",
+        ),
         Command("etcd status", "Show etcd members and their health", "commands.etcd.cli:status"),
         Command("etcd defrag", "Defragment etcd, one member at a time", "commands.etcd.cli:defrag"),
         Command("etcd disarm", "Free space and clear the NOSPACE alarm", "commands.etcd.cli:disarm"),
     ),
     permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM)},
-    steps={
-        "etcd.defragment": "defragment etcd",
-        "etcd.compact": "compact etcd",
-        "etcd.disarm": "clear the NOSPACE alarm",
+    runs={
+        "backup": Run(undo="maintenance.backups.plan:undo", resume="commands.etcd.backup.monitoring:resume"),
+        "restore": Run(
+            undo="commands.etcd.restore.plan:undo",
+            resume="commands.etcd.recovery.cli:resume",
+            result="commands.etcd.recovery.cli:result",
+        ),
+        "rebuild": Run(undo="commands.etcd.rebuild.plan:undo"),
+        "replace-member": Run(undo="commands.etcd.replace_member.plan:undo"),
     },
-    actions=_actions,
 )

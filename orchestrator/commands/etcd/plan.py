@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator.commands.etcd.steps import CompactParams, DefragmentParams, DisarmParams
+from orchestrator.commands.etcd.steps import Compact, Defragment, DisarmAlarms
 from orchestrator.engine.plan import Plan, PlanBuilder
 
 #: A member rewrites about 100 MB per second, and serves no requests during that time.
@@ -15,7 +15,7 @@ DISARM_S = 60.0
 
 def defragment(nodes: Sequence[str], *, share: float, least_bytes: int) -> Plan:
     build = PlanBuilder()
-    params = DefragmentParams(share=share, bytes=least_bytes, always=False, members=tuple(nodes))
+    params = Defragment.Params(share=share, bytes=least_bytes, always=False, members=tuple(nodes))
     for node in nodes:
         build.add(node, params, DEFRAGMENT_S)
     return build.plan("defrag", f"defragment etcd on {', '.join(nodes)}")
@@ -26,8 +26,8 @@ def disarm(nodes: Sequence[str], *, revision: int) -> Plan:
     # Source: etcd's documentation, "Maintenance", space quota.
     members = tuple(nodes)
     build = PlanBuilder()
-    build.add(nodes[0], CompactParams(revision=revision), COMPACT_S)
-    params = DefragmentParams(share=0.0, bytes=0, always=True, members=members)
+    build.add(nodes[0], Compact.Params(revision=revision), COMPACT_S)
+    params = Defragment.Params(share=0.0, bytes=0, always=True, members=members)
     defragmented = [build.add(node, params, DEFRAGMENT_S) for node in nodes]
-    build.add(nodes[0], DisarmParams(members=members, after=defragmented[-1]), DISARM_S)
+    build.add(nodes[0], DisarmAlarms.Params(members=members, after=defragmented[-1]), DISARM_S)
     return build.plan("disarm", "clear etcd's NOSPACE alarm")

@@ -1,4 +1,4 @@
-"""`hosts check` and `hosts trust`."""
+"""`hosts`."""
 
 from orchestrator.features import Command, Feature
 from orchestrator.kube.permissions import FINDING

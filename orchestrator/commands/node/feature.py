@@ -1,10 +1,16 @@
-"""`node`: what its commands have in common."""
+"""`node`."""
 
-from orchestrator.features import Command, Feature
+from orchestrator.features import Command, Feature, Run
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
-    commands=(Command("node", "Add and remove nodes, and handle lost ones", group=True),),
+    commands=(
+        Command("node", "Add and remove nodes, and handle lost ones", group=True),
+        Command("node add", "Join fresh hosts to the cluster", "commands.node.add.cli:add"),
+        Command("node remove", "Permanently remove nodes from the cluster", "commands.node.remove.cli:remove"),
+        Command("node lost", "Move pods and volumes off a dead machine", "commands.node.lost.cli:lost"),
+        Command("node found", "Return a lost node to service", "commands.node.lost.cli:found"),
+    ),
     permissions={
         "node": need.with_forecast(
             *need.FINDING,
@@ -16,5 +22,18 @@ FEATURE = Feature(
             *need.rules(*need.LEASE_KIND, "get", namespace="kube-node-lease"),
             *need.KUBEADM,
         )
+    },
+    runs={
+        "node-add": Run(undo="maintenance.machines.add.plan:undo"),
+        "node-remove": Run(
+            undo="maintenance.machines.remove.plan:undo",
+            question=" permanently",
+            precheck="maintenance.forecast.command:precheck",
+        ),
+        "node-lost": Run(
+            undo="commands.node.lost.plan:undo",
+            question=", and start its pods on other nodes",
+            precheck="maintenance.forecast.command:precheck_node_loss",
+        ),
     },
 )

@@ -39,7 +39,7 @@ from orchestrator.kube.durations import duration
 from orchestrator.maintenance.playbooks.file import Playbook, Task
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.playbooks.plan import play as plan_of
-from orchestrator.maintenance.playbooks.steps import CommandParams
+from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output.text import columns, count
 
@@ -201,7 +201,7 @@ def _place(app: App) -> str:
     return choice.context or choice.cluster or app.session.server
 
 
-def _warning(commands: Iterable[CommandParams]) -> str:
+def _warning(commands: Iterable[PlayCommand.Params]) -> str:
     """Say what the commands do to hosts. The dry runs have scrolled away by the time of the question."""
     names = {" ".join(command.words[:2]) for command in commands}
     firsts = {name.partition(" ")[0] for name in names}
@@ -214,7 +214,7 @@ def _warning(commands: Iterable[CommandParams]) -> str:
     return "".join(f"; {risk}" for risk, found in risks.items() if found)
 
 
-def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -> CommandParams:
+def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -> PlayCommand.Params:
     """Return a step's command, which goes to the same cluster as this one."""
     known = options_of(words)
     settings = app.settings
@@ -223,7 +223,7 @@ def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -
     connection = [f"{flag}={value}" for flag, value in flags.items() if value and flag in known]
     switches = {"--ssh": settings.ssh, "--verbose": settings.verbose}
     connection += [flag for flag, given in switches.items() if given and flag in known]
-    return CommandParams(
+    return PlayCommand.Params(
         name=task.name,
         when=task.when,
         variables=dict(playbook.variables),
@@ -235,7 +235,7 @@ def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -
     )
 
 
-def _dry_run_steps(path: Path, playbook: Playbook, commands: Mapping[int, CommandParams], *, quiet: bool) -> None:
+def _dry_run_steps(path: Path, playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, quiet: bool) -> None:
     """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
     log, wrong = discard if quiet else say, []
     for number, task in enumerate(playbook.tasks, start=1):

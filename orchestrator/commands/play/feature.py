@@ -1,19 +1,9 @@
 """`play`."""
 
-from orchestrator.features import Actions, Command, Feature, Run, Tools
-
-
-def _actions(tools: Tools) -> Actions:
-    from orchestrator.maintenance.playbooks import steps
-
-    return steps.PlayCommand(quiet=tools.quiet), steps.RunShell(quiet=tools.quiet), steps.UndoCommand()
-
+from orchestrator.features import Command, Feature, Run
 
 FEATURE = Feature(
     commands=(Command("play", "Run several commands from a playbook", "commands.play.cli:play"),),
-    steps={"playbook.command": "run", "playbook.shell": "run", "playbook.release": "undo"},
-    doing={"playbook.command": "running", "playbook.shell": "running", "playbook.release": "undoing"},
-    actions=_actions,
     runs={
         "play": Run(
             undo="maintenance.playbooks.plan:undo",

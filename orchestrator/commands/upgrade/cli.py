@@ -37,8 +37,8 @@ from orchestrator.kube.durations import duration
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import accept_flags, findings_text, refusal
 from orchestrator.maintenance.rolling.durations import durations
-from orchestrator.maintenance.rolling.hooks import hook_command
 from orchestrator.maintenance.rolling.machines import check as check_machines
+from orchestrator.maintenance.rolling.steps import hook_command
 from orchestrator.maintenance.system.facts import select
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
 from orchestrator.operations import App, RunOutcome

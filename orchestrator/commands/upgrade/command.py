@@ -19,7 +19,7 @@ from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
-from orchestrator.commands.upgrade.proxy_server import local_proxy_server
+from orchestrator.commands.upgrade.proxy_steps import local_proxy_server
 from orchestrator.commands.upgrade.services import command as services
 from orchestrator.commands.upgrade.signing_key import command as signing_key
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, select_hosts, survey_hosts

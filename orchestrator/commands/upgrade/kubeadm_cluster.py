@@ -21,7 +21,7 @@ from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import command as services
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_situation
-from orchestrator.commands.upgrade.steps import KubeadmParams
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.engine.parallel import merge_errors, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import OrchestratorError, Refused
@@ -38,7 +38,7 @@ from orchestrator.maintenance.components.static_pods import find_misplaced_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.packages.files.locations import ReleaseFiles
-from orchestrator.maintenance.packages.staging_steps import StageFilesParams
+from orchestrator.maintenance.packages.staging_steps import StageFiles
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,11 +177,11 @@ def situation(
         else {}
     )
     imported = {
-        image for step in plan.steps_of(StageFilesParams) for each in step.params.images for image in each.names
+        image for step in plan.steps_of(StageFiles.Params) for each in step.params.images for image in each.names
     }
     # In the middle of an upgrade, unedited manifests differ from what the other kubeadm version would write.
     comparable = [name for name in checks if name in control_planes and hosts[name].kubeadm == hosts[name].server]
-    options = [option for step in plan.steps_of(KubeadmParams) for option in step.params.options]
+    options = [option for step in plan.steps_of(UpgradeWithKubeadm.Params) for option in step.params.options]
     patches = next((option.partition("=")[2] for option in options if option.startswith("--patches=")), "")
     diffs = run_all(comparable, partial(_diff, reader, hosts, patches))
     facts = replace(
@@ -191,7 +191,7 @@ def situation(
         kubeadm_checks={name: errors for name, (errors, _, _) in checks.items()},
         needed_images={name: images for name, (_, images, _) in checks.items() if images},
         imported_images=frozenset(imported),
-        importing=frozenset(step.node for step in plan.steps_of(StageFilesParams) if step.params.images),
+        importing=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
         unlisted_images={name: problem for name, (_, _, problem) in checks.items() if problem},
         manifest_diffs={name: diff for name, (diff, _) in diffs.items()},
         not_compared={name: problem for name, (_, problem) in diffs.items() if problem},

@@ -9,8 +9,8 @@ from typing import Any
 from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.kube.versions import Stage, Version
-from orchestrator.maintenance.rolling.hooks import HookParams, PauseParams
 from orchestrator.maintenance.rolling.plan import PATCH_S, MaintenanceSteps
+from orchestrator.maintenance.rolling.steps import PauseRun, RunHook
 
 Steps = list[Step[Any]]
 
@@ -59,7 +59,7 @@ class UpgradeMethod(ABC):
         """Add the pause that the user asked for, if this is its stage and the plan has none yet."""
         if self.pause_after == after:
             self.pause_after = ""
-            self.build.add(node, PauseParams(why=f"after the {after.replace('-', ' ')}"), None)
+            self.build.add(node, PauseRun.Params(why=f"after the {after.replace('-', ' ')}"), None)
 
     def before_hook(self, node: str) -> Steps:
         """Run the user's `--before-node` command, if there is one."""
@@ -72,5 +72,5 @@ class UpgradeMethod(ABC):
     def _hook(self, node: str, when: str, hook: HookCommand | None) -> Steps:
         if hook is None:
             return []
-        params = HookParams(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
+        params = RunHook.Params(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
         return [self.build.step(node, params, hook.timeout_s + PATCH_S, f":{when}")]

@@ -14,7 +14,7 @@ from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
 from orchestrator.maintenance.packages.sources import FILES, SOURCES
-from orchestrator.maintenance.packages.staging_steps import StageFilesParams
+from orchestrator.maintenance.packages.staging_steps import StageFiles
 from orchestrator.text import names
 
 #: Node -> minor version -> what its repository offers.
@@ -63,7 +63,7 @@ def read_offers(
 
 def files_to_send(
     host: HostFacts, files: ReleaseFiles, path: UpgradePath, *, upgraded: bool
-) -> dict[Version, StageFilesParams]:
+) -> dict[Version, StageFiles.Params]:
     """Return the verified files that a host without packages gets for each version of the upgrade path."""
     # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
     if host.source != FILES.name or not files.shown:
@@ -74,7 +74,7 @@ def files_to_send(
         programs = tuple(files.program(name, hop.to, host.architecture) for name in needed)
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)
         if programs or images:
-            staged[hop.to] = StageFilesParams(programs=programs, images=images)
+            staged[hop.to] = StageFiles.Params(programs=programs, images=images)
     return staged
 
 

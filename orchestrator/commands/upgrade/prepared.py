@@ -8,7 +8,7 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.schema import TriedData
 from orchestrator.commands.upgrade.services.facts import PlacedService
-from orchestrator.commands.upgrade.signing_key.steps import SigningKeyParams
+from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import UpgradePath, Version
 from orchestrator.maintenance.findings import Finding
@@ -39,7 +39,7 @@ class PreparedUpgrade:
     @property
     def renews_keys(self) -> bool:
         """Whether the plan renews the package repository's signing key on a host."""
-        return any(self.plan.steps_of(SigningKeyParams))
+        return any(self.plan.steps_of(RenewSigningKey.Params))
 
     @property
     def idle(self) -> bool:

@@ -6,10 +6,10 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
-from orchestrator.commands.upgrade.steps import KubeadmParams, KubeletParams
+from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
@@ -30,7 +30,7 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     plan = run.plan
     checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
     headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run.run))}.{checked}"
-    rows = [("Backup", str(reader.local_path(step.params.file))) for step in plan.steps_of(SnapshotParams)]
+    rows = [("Backup", str(reader.local_path(step.params.file))) for step in plan.steps_of(TakeSnapshot.Params)]
     rows += _next_steps(run)
     rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))
     width = max(len(label) for label, _ in rows) + 1
@@ -59,7 +59,9 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
             ("To finish", str(suggest.orchestrator("upgrade finish"))),
             ("To roll back", str(suggest.orchestrator("upgrade rollback"))),
         ]
-    control_planes = [step.node for step in plan.steps_of(KubeadmParams) if step.node in step.params.control_planes]
+    control_planes = [
+        step.node for step in plan.steps_of(UpgradeWithKubeadm.Params) if step.node in step.params.control_planes
+    ]
     if control_planes and not _workers_block_rollback(run):
         node = control_planes[0] if len(set(control_planes)) == 1 else "NODE"
         return [("To roll back", str(suggest.orchestrator("upgrade rollback", node)))]
@@ -75,15 +77,15 @@ def _workers_block_rollback(run: Contents) -> bool:
     """Return whether workers got a new minor version. A kubelet must not be newer than its API server."""
     plan = run.plan
     before, to = parse(run.meta.get(FROM_VERSION, "")), parse(_target(plan))
-    ended_trial = any(step.params.emulated == "" for step in plan.steps_of(KubeadmParams))
+    ended_trial = any(step.params.emulated == "" for step in plan.steps_of(UpgradeWithKubeadm.Params))
     same_minor = before is not None and to is not None and before.line == to.line and not ended_trial
-    upgraded = any(step.node not in step.params.control_planes for step in plan.steps_of(KubeletParams))
+    upgraded = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
     joined = any(step.action == "machine.join" for step in plan.steps())
     return (upgraded or joined) and not same_minor
 
 
 def _starts_trial(plan: Plan) -> bool:
-    return any(step.params.emulated for step in plan.steps_of(KubeadmParams))
+    return any(step.params.emulated for step in plan.steps_of(UpgradeWithKubeadm.Params))
 
 
 def _target(plan: Plan) -> str:

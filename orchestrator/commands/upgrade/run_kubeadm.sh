@@ -1,5 +1,6 @@
 # $1 close connections while kubeadm runs: yes or no; $2 … kubeadm's command line
 . ./cluster/facts/layout.sh; . ./cluster/facts/proxies.sh; . ./commands/upgrade/close_connections.sh
+# Parameters: close command...
 set -u
 close=$1; shift
 # In a subshell, because `stop_closing` must not run with traps.

@@ -6,24 +6,35 @@ from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 from typing import Any
 
+import msgspec
+
 from orchestrator.cluster.facts.emulation import emulated_versions
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, parse_progress
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.clock import Clock
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepParams,
+)
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
+from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.eviction.filters import PodAction
 from orchestrator.maintenance.eviction.judging import judge_pods
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.eviction.placement import ignores_cordon
 from orchestrator.maintenance.packages import steps as packages
+from orchestrator.maintenance.packages.steps import PackageFacts
 from orchestrator.maintenance.poll import poll_until_clear
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.text import elapsed, names
 
 #: How long to wait for mirror pods. Source: a kubelet syncs each pod at least that often.
@@ -31,91 +42,88 @@ MIRROR_PODS_S = 120.0
 #: Runs kubeadm on a control plane node.
 RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Runs a command while this node's API traffic is redirected to another API server.
-WITH_DETOUR = ("sh", "-c", script(__file__, "with_detour.sh"), "sh")
+WITH_DETOUR = script(__file__, "with_detour.sh")
 #: Runs after an installation: restarts the kubelet, and closes stale connections.
 RESTART_KUBELET = script(__file__, "restart_kubelet.sh")
 
 
-class KubeadmParams(Params, frozen=True):
-    """How kubeadm upgrades the node."""
-
-    ACTION = "kubeadm.upgrade"
-
-    version: str
-    mode: str  # `apply` on the first control plane node, `node` on the others and on workers
-    accept: tuple[str, ...]  # names of kubeadm's preflight checks that may fail
-    options: tuple[str, ...]  # extra kubeadm flags
-    after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
-    kubeadm: str  # the ID of the step that installs kubeadm
-    limit_s: float  # kubeadm is killed after this time
-    close_connections: bool = True  # close connections to an API server or etcd that is shutting down
-    #: The minor version that the static pods have to emulate afterwards; "" for none, None if it does not matter.
-    emulated: str | None = None
-    detour: bool = False  # redirect new connections while this API server restarts
-
-
-class UpgradeWithKubeadm:
+class UpgradeWithKubeadm(Converge):
     """Upgrade the static pods of a control plane node, or the kubelet configuration of a worker."""
 
-    params = KubeadmParams
+    name = "kubeadm.upgrade"
+    label = "kubeadm upgrade"
 
-    def probe(self, reader: ClusterReader, step: Step[KubeadmParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """How kubeadm upgrades the node."""
+
+        version: str
+        mode: str  # `apply` on the first control plane node, `node` on the others and on workers
+        accept: tuple[str, ...]  # names of kubeadm's preflight checks that may fail
+        options: tuple[str, ...]  # extra kubeadm flags
+        after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
+        kubeadm: str  # the ID of the step that installs kubeadm
+        limit_s: float  # kubeadm is killed after this time
+        close_connections: bool = True  # close connections to an API server or etcd that is shutting down
+        #: The minor version that the static pods have to emulate afterwards; "" for none, None if it does not matter.
+        emulated: str | None = None
+        detour: bool = False  # redirect new connections while this API server restarts
+
+    class Facts(StaticPodVersions, frozen=True, kw_only=True):
+        control_plane: bool = False
+        kubeadm: str = ""  # the installed version
+        kubelet: dict[str, str] = {}  # the versions that are `installed` and `running`
+        servers: dict[str, str] = {}  # control plane node -> the version of its API server
+        emulated: dict[str, str] = {}  # in a trial: component -> the version that it emulates
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = packages.host_facts(reader, step.node)
         job = packages.job_status(reader, step)
-        return {
-            "control_plane": host.control_plane,
-            "kubeadm": str(host.kubeadm or ""),
-            "kubelet": {"installed": str(host.kubelet or ""), "running": str(host.running or "")},
-            **static_pods.static_pod_versions(host),
-            "servers": _server_versions(reader, step.params.control_planes),
-            "trace": job.state,
-            "rc": job.rc,
-            **({} if step.params.emulated is None else {"emulated": emulated_versions(host.manifests)}),
-        }
+        return self.Facts(
+            **msgspec.structs.asdict(static_pods.static_pod_versions(host, job)),
+            control_plane=host.control_plane,
+            kubeadm=str(host.kubeadm or ""),
+            kubelet={"installed": str(host.kubelet or ""), "running": str(host.running or "")},
+            servers=_server_versions(reader, step.params.control_planes),
+            emulated={} if step.params.emulated is None else emulated_versions(host.manifests),
+        )
 
-    def decide(self, facts: Facts, step: Step[KubeadmParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked without the right kubeadm, or if the version skew policy does not allow the upgrade."""
         version = packages.target_version(step)
-        succeeded = facts["trace"] == "ended" and facts["rc"] == 0
-        new_kubelet = set(facts["kubelet"].values()) == {str(version)}
-        if facts["control_plane"]:
+        new_kubelet = set(facts.kubelet.values()) == {str(version)}
+        if facts.control_plane:
             outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
-            wrong = [name for name, emulated in facts.get("emulated", {}).items() if emulated != step.params.emulated]
-            if succeeded and wrong:
+            wrong = [name for name, emulated in facts.emulated.items() if emulated != step.params.emulated]
+            if facts.succeeded and wrong:
                 return _wrong_emulation(step, wrong)
             outdated = outdated or wrong
             # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
             # the only evidence is a new kubelet, which is installed afterwards.
-            upgraded_before = step.params.mode == "node" and facts["trace"] == "absent" and new_kubelet
-            if not outdated and (succeeded or upgraded_before):
+            upgraded_before = step.params.mode == "node" and facts.trace == "absent" and new_kubelet
+            if not outdated and (facts.succeeded or upgraded_before):
                 return Done(f"static pods run {version}")
             work = f"{', '.join(outdated) or 'kubeadm configuration'} to {version}"
         else:
-            if succeeded or new_kubelet:
+            if facts.succeeded or new_kubelet:
                 return Done(f"kubelet configuration is at {version}")
             work = f"kubelet configuration to {version}"
-        if facts["kubeadm"] != str(version) and facts["trace"] != "running":
+        if facts.kubeadm != str(version) and facts.trace != "running":
             return Blocked(
-                f"{step.node}: cannot upgrade to {version} because kubeadm is {facts['kubeadm'] or 'not installed'}",
+                f"{step.node}: cannot upgrade to {version} because kubeadm is {facts.kubeadm or 'not installed'}",
                 f"resume the run to install kubeadm {version}, or install it on {step.node} yourself",
                 until=step.params.kubeadm,
                 then=work,
             )
         return _skew(facts, step, version, work) or Needed(work + _earlier_attempt(facts))
 
-    def apply(self, writer: ClusterWriter, step: Step[KubeadmParams], facts: Facts, run: StepContext) -> None:
-        control_plane = facts["control_plane"]
-        if control_plane and facts["trace"] != "running":
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        control_plane = facts.control_plane
+        if control_plane and facts.trace != "running":
             _check_data_directory(writer, step)
-            wait_for_quorum_without(writer, step, facts, run)
+            wait_for_quorum_without(writer, step, facts.trace, run)
             poll_until_clear(run, lambda: _missing_mirror_pods(writer, step.node), MIRROR_PODS_S)
         run.guard()
-        argv = kubeadm_command(step)
-        if control_plane:
-            argv = ["sh", "-c", RUN_KUBEADM, "sh", "yes" if step.params.close_connections else "no", *argv]
-            argv = [*(WITH_DETOUR if step.params.detour else ()), *argv]
-        elif writer.layout(step.node).extra_path:  # the script puts kubeadm on the PATH
-            argv = ["sh", "-c", RUN_KUBEADM, "sh", "no", *argv]
+        argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
         lines: list[str] = []
         api_down = is_only_control_plane(step)
         announce_api_downtime(step, run)
@@ -129,7 +137,7 @@ class UpgradeWithKubeadm:
 
         timeout_s = step.params.limit_s or step.timeout_s or 0.0
         try:
-            restart = facts["trace"] == "ended"
+            restart = facts.trace == "ended"
             done = packages.run_job(writer, step, argv, run, timeout_s=timeout_s, restart=restart, on_line=report)
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
@@ -142,7 +150,17 @@ class UpgradeWithKubeadm:
             raise CommandFailed(_failure(writer, step, done), remedy=remedy, rc=done.rc)
 
 
-def _check_data_directory(reader: ClusterReader, step: Step[KubeadmParams]) -> None:
+def _wrapped_kubeadm(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], *, control_plane: bool) -> list[str]:
+    """Return kubeadm's command line, within the scripts that close and redirect connections."""
+    argv = kubeadm_command(step)
+    if not control_plane:
+        # The script puts kubeadm on the PATH.
+        return invocation(RUN_KUBEADM, close="no", command=argv) if reader.layout(step.node).extra_path else argv
+    argv = invocation(RUN_KUBEADM, close="yes" if step.params.close_connections else "no", command=argv)
+    return invocation(WITH_DETOUR, command=argv) if step.params.detour else argv
+
+
+def _check_data_directory(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params]) -> None:
     """Raise Refused if kubeadm would start etcd on stale data. Somebody may have restored etcd since the preflight."""
     hosts = {name: packages.host_facts(reader, name) for name in step.params.control_planes}
     misplaced = static_pods.find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
@@ -162,7 +180,7 @@ def announce_api_downtime(step: Step[Any], run: StepContext) -> None:
         run.emit("step.progress", api_down=True)
 
 
-def _wrong_emulation(step: Step[KubeadmParams], components: Iterable[str]) -> Blocked:
+def _wrong_emulation(step: Step[UpgradeWithKubeadm.Params], components: Iterable[str]) -> Blocked:
     wanted = f"--emulated-version={step.params.emulated}" if step.params.emulated else "no --emulated-version"
     return Blocked(
         f"{step.node}: kubeadm has finished, but {', '.join(components)} should have {wanted}",
@@ -170,7 +188,7 @@ def _wrong_emulation(step: Step[KubeadmParams], components: Iterable[str]) -> Bl
     )
 
 
-def _failure(reader: ClusterReader, step: Step[KubeadmParams], done: Completed) -> str:
+def _failure(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], done: Completed) -> str:
     """Describe why kubeadm failed, and what the node runs now."""
     stdout, stderr = (output.decode(errors="replace") for output in (done.stdout, done.stderr))
     lines = [line for line in stderr.splitlines() if line.strip()]
@@ -209,7 +227,7 @@ def _missing_mirror_pods(reader: ClusterReader, node: str) -> str:
     return f"static pods or their mirror pods are out of date: {', '.join(outdated)}" if outdated else ""
 
 
-def kubeadm_command(step: Step[KubeadmParams]) -> list[str]:
+def kubeadm_command(step: Step[UpgradeWithKubeadm.Params]) -> list[str]:
     """Return the command line of kubeadm."""
     accept = [f"--ignore-preflight-errors={','.join(step.params.accept)}"] if step.params.accept else []
     if step.params.mode == "node":
@@ -219,10 +237,10 @@ def kubeadm_command(step: Step[KubeadmParams]) -> list[str]:
     return ["kubeadm", "upgrade", "apply", "--yes", *prerelease, *accept, *step.params.options, str(version)]
 
 
-def outdated_components(facts: Facts, wanted: Mapping[str, str]) -> list[str]:
+def outdated_components(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
     """Return the components whose manifest or process has the wrong version, each with its running version."""
-    outdated = {*other_versions(facts["manifests"], wanted), *other_versions(facts["components"], wanted)}
-    return [f"{name} {facts['components'].get(name, 'not running')}" for name in wanted if name in outdated]
+    outdated = {*other_versions(facts.manifests, wanted), *other_versions(facts.components, wanted)}
+    return [f"{name} {facts.components.get(name, 'not running')}" for name in wanted if name in outdated]
 
 
 def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
@@ -237,15 +255,15 @@ def other_versions(versions: Mapping[str, str], wanted: Mapping[str, str]) -> li
     return [name for name in wanted if not matches(name)]
 
 
-def _earlier_attempt(facts: Facts) -> str:
-    ended = f"the last attempt failed with exit code {facts['rc']}" if facts["rc"] else "the last attempt succeeded"
+def _earlier_attempt(facts: StaticPodVersions) -> str:
+    ended = f"the last attempt failed with exit code {facts.rc}" if facts.rc else "the last attempt succeeded"
     attempts = {
         "running": "kubeadm is already running",
         "vanished": "the last attempt was interrupted",
         "late": "the last attempt timed out",
         "ended": ended,
     }
-    return f" ({attempts[facts['trace']]})" if facts["trace"] in attempts else ""
+    return f" ({attempts[facts.trace]})" if facts.trace in attempts else ""
 
 
 def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> dict[str, str]:
@@ -253,21 +271,23 @@ def _server_versions(reader: ClusterReader, control_planes: Iterable[str]) -> di
     return {name: str(packages.host_facts(reader, name).server or "") for name in control_planes}
 
 
-def _skew(facts: Facts, step: Step[KubeadmParams], version: Version, work: str) -> Blocked | None:
+def _skew(
+    facts: UpgradeWithKubeadm.Facts, step: Step[UpgradeWithKubeadm.Params], version: Version, work: str
+) -> Blocked | None:
     """Return why the version skew policy blocks the upgrade, if it does."""
     # API servers are within one minor version of each other. Workers follow all API servers: `kubeadm upgrade node`
     # takes its settings from the upgraded cluster. Source: Kubernetes "Version Skew Policy".
-    for name, text in facts["servers"].items():
+    for name, text in facts.servers.items():
         server = parse(text)
         if server is None:
             return Blocked(f"{name}: cannot determine the API server's version", f"find out why it is down on {name}")
-        if facts["control_plane"] and abs(server.minor - version.minor) > 1:
+        if facts.control_plane and abs(server.minor - version.minor) > 1:
             return Blocked(
                 f"{step.node}: cannot upgrade to {version} while the API server on {name} is {server}: API servers "
                 "must be within one minor version of each other",
                 f"first upgrade {name} to within one minor version of {version}",
             )
-        if not facts["control_plane"] and server.line < version.line:
+        if not facts.control_plane and server.line < version.line:
             return Blocked(
                 f"{step.node}: cannot upgrade a worker to {version} while the API server on {name} is {server}",
                 f"upgrade {name} first",
@@ -277,45 +297,51 @@ def _skew(facts: Facts, step: Step[KubeadmParams], version: Version, work: str) 
     return None
 
 
-class KubeletParams(packages.PackagesParams, frozen=True):
-    """The kubelet's packages, and the drain that precedes their upgrade."""
+class KubeletFacts(PackageFacts, frozen=True, kw_only=True):
+    """The packages of a host, and its running kubelet."""
 
-    ACTION = "kubelet.upgrade"
-
-    after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
-    drain: DrainParams  # the parameters of the node's drain
-    drained: str  # the ID of the drain step
-    close_connections: bool = True  # close connections to an API server or etcd that is shutting down
+    running: str = ""  # its version; "" if it is not running
+    replaced: bool = False  # its binary has been replaced since it started
 
 
-class UpgradeKubelet:
+class UpgradeKubelet(Converge):
     """Install kubelet and kubectl, and restart the kubelet."""
 
-    params = KubeletParams
+    name = "kubelet.upgrade"
+    label = "upgrade kubelet"
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(packages.PackagesParams, frozen=True):
+        """The kubelet's packages, and the drain that precedes their upgrade."""
 
-    def probe(self, reader: ClusterReader, step: Step[KubeletParams]) -> Facts:
+        after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
+        drain: DrainParams  # the parameters of the node's drain
+        drained: str  # the ID of the drain step
+        close_connections: bool = True  # close connections to an API server or etcd that is shutting down
+
+    class Facts(KubeletFacts, frozen=True, kw_only=True):
+        servers: dict[str, str] = {}  # control plane node -> the version of an API server that the kubelet may use
+        unschedulable: bool = False
+        left: list[str] = []  # the pods that a drain would evict
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = packages.host_facts(reader, step.node)
-        pods = judge_pods(reader, step.node, step.params.drain, self._clock.wall()).having(PodAction.EVICT)
-        return {
-            **kubelet_state(reader, step),
-            "servers": _server_versions(
-                reader, (step.node,) if host.uses_own_api_server else step.params.control_planes
-            ),
-            "unschedulable": reader.node(step.node).unschedulable,
-            "left": [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
-        }
+        pods = judge_pods(reader, step.node, step.params.drain, self.clock.wall()).having(PodAction.EVICT)
+        servers = (step.node,) if host.uses_own_api_server else step.params.control_planes
+        return self.Facts(
+            **msgspec.structs.asdict(kubelet_state(reader, step)),
+            servers=_server_versions(reader, servers),
+            unschedulable=reader.node(step.node).unschedulable,
+            left=[verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
+        )
 
-    def decide(self, facts: Facts, step: Step[KubeletParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked if the kubelet would be newer than an API server, or the node is not drained."""
-        version, before = packages.target_version(step), previous.get(step.id, facts)
-        problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])
-        if not problem and facts["running"] == str(version) and not facts["replaced"]:
+        version, held = packages.target_version(step), packages.held_before(facts, step, previous)
+        problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
+        if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")
-        work = f"kubelet {facts['running'] or 'not running'} to {version}"
-        for name, text in facts["servers"].items():
+        work = f"kubelet {facts.running or 'not running'} to {version}"
+        for name, text in facts.servers.items():
             server = parse(text)
             if server is None or server.line < version.line:
                 return Blocked(
@@ -324,40 +350,36 @@ class UpgradeKubelet:
                     until=step.params.after.get(name, ""),
                     then=work,
                 )
-        if not facts["unschedulable"]:
+        if not facts.unschedulable:
             reason = f"{step.node} is no longer cordoned"
-        elif facts["left"]:
-            reason = f"{step.node} is not drained; still running: {names(facts['left'])}"
+        elif facts.left:
+            reason = f"{step.node} is not drained; still running: {names(facts.left)}"
         else:
             return Needed(work)
         return Blocked(
             reason, "resume the run to cordon and drain the node again", until=step.params.drained, then=work
         )
 
-    def apply(self, writer: ClusterWriter, step: Step[KubeletParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         then = RESTART_KUBELET if step.params.close_connections else ""
         install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(then))
 
 
-def kubelet_state(reader: ClusterReader, step: Step[Any]) -> dict[str, Any]:
+def kubelet_state(reader: ClusterReader, step: Step[Any]) -> KubeletFacts:
     """Read the step's packages, the status of its command, and which kubelet runs."""
     host = packages.host_facts(reader, step.node)
-    return {
-        **packages.package_state(host, tuple(step.params.packages)),
-        "trace": packages.job_status(reader, step).state,
-        "running": str(host.running or ""),
-        "replaced": host.replaced,
-    }
+    state = msgspec.structs.asdict(packages.package_state(reader, step))
+    return KubeletFacts(**state, running=str(host.running or ""), replaced=host.replaced)
 
 
 def install_and_restart(
-    writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *, command: str, remedy: str = ""
+    writer: ClusterWriter, step: Step[Any], facts: KubeletFacts, run: StepContext, *, command: str, remedy: str = ""
 ) -> None:
     """Install the step's packages. If that restarts an etcd member, first wait until quorum does not depend on it."""
     # The first start of a kubelet with another minor version restarts static pods: see `steps.health_gate`.
-    running = parse(facts["running"])
+    running = parse(facts.running)
     if running is None or running.line != packages.target_version(step).line:
-        wait_for_quorum_without(writer, step, facts, run)
+        wait_for_quorum_without(writer, step, facts.trace, run)
         announce_api_downtime(step, run)
     run.guard()
     packages.install(writer, step, facts, run, command=command, remedy=remedy)

@@ -1,4 +1,5 @@
 # "$@": the kubelet's config files, and the files that the manifests' flags refer to
+# Parameters: paths...
 set -u; umask 077
 . ./at_exit.sh; . ./cluster/facts/layout.sh; . ./maintenance/etcd/member_tools.sh
 dir=$(mktemp -d /var/lib/orchestrator.XXXXXX) || exit 1

@@ -30,8 +30,8 @@ from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups.offline_etcd import read_status_offline
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, default_directory
-from orchestrator.maintenance.backups.steps import STAGING, StoreParams, staged_files
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams, recorded_hosts
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, recorded_hosts
+from orchestrator.maintenance.backups.steps import STAGING, StoreSnapshot, staged_files
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
@@ -257,7 +257,7 @@ def _gone(urls: Sequence[str]) -> tuple[str, ...]:
     gone = {url for url in urls if missing_directory(url)} - {str(default_directory())}
     stored: set[str] = set()
     for run in runs.journals() if gone else ():
-        steps = run.plan.steps_of(StoreParams) if run.plan.kind == planner.KIND else ()
+        steps = run.plan.steps_of(StoreSnapshot.Params) if run.plan.kind == planner.KIND else ()
         stored |= {url for step in steps if step.id in run.done for url in step.params.destinations}
     return tuple(sorted(gone & stored))
 
@@ -267,7 +267,7 @@ def _superseded_plans(server: str) -> tuple[str, ...]:
     # A step of the new run deletes the files under the cluster's lock, so a resumed run cannot interfere.
     plans: set[str] = set()
     for run in runs.journals():
-        snapshots = run.plan.steps_of(SnapshotParams) if run.plan.kind == planner.KIND else ()
+        snapshots = run.plan.steps_of(TakeSnapshot.Params) if run.plan.kind == planner.KIND else ()
         scheduled = {step.params.plan for step in snapshots if step.params.reason == "scheduled"}
         if run.meta.get("server") == server and not journal.locked(runs.directory(run.run)):
             plans |= {plan for plan in scheduled if staged_files(default_directory() / STAGING, plan)}

@@ -9,9 +9,9 @@ from typing import Any
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.maintenance.backups import steps
-from orchestrator.maintenance.backups.drill.steps import DrillParams
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.backups.drill.steps import DrillSnapshot
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.maintenance.storage.records import RecordedHost
 
 KIND = "backup"
@@ -59,35 +59,37 @@ def backup(request: BackupRequest) -> Plan:
     def in_order() -> Iterator[Step[Any]]:
         step = partial(build.step, request.node)
         if request.superseded:
-            yield step(steps.SupersedeParams(plans=request.superseded), FILE_S)
+            yield step(steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
         around: dict[str, Any] = {"hosts": request.hosts, "control_planes": request.servers}
-        yield step(SnapshotParams(file=staged, reason=request.reason, **around, **away), SNAPSHOT_S)
+        yield step(TakeSnapshot.Params(file=staged, reason=request.reason, **around, **away), SNAPSHOT_S)
         if request.drill:
-            yield step(DrillParams(file=staged), DRILL_S)
+            yield step(DrillSnapshot.Params(file=staged), DRILL_S)
         if recovery:
-            collect = steps.RecoverySetParams(file=recovery, recipients=request.recipients, snapshot=staged, **away)
+            collect = steps.StoreRecoverySet.Params(
+                file=recovery, recipients=request.recipients, snapshot=staged, **away
+            )
             yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
-        store = steps.StoreParams(
+        store = steps.StoreSnapshot.Params(
             recipients=request.recipients, level=request.level, pin=request.pin, used=request.used, **common
         )
         yield step(store, STORE_S)
         if request.keep:
-            yield step(steps.RetentionParams(keep=request.keep, unfinished=request.unfinished, **common), FILE_S)
-        yield step(steps.UnstageParams(), FILE_S)
-        yield step(TidyParams(), FILE_S)
+            yield step(steps.ApplyRetention.Params(keep=request.keep, unfinished=request.unfinished, **common), FILE_S)
+        yield step(steps.UnstageFiles.Params(), FILE_S)
+        yield step(TidyHost.Params(), FILE_S)
         if recovery:
-            yield step(steps.CheckCompleteParams(file=recovery), FILE_S)
+            yield step(steps.CheckComplete.Params(file=recovery), FILE_S)
         if request.drill:
-            yield step(steps.CheckCompleteParams(file=staged), FILE_S, mark="/drill")
+            yield step(steps.CheckComplete.Params(file=staged), FILE_S, mark="/drill")
 
     build.wave(in_order())
     return build.plan(KIND, f"back up etcd from {request.node}")
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
-    lock = next((s.params.lock for s in plan.steps_of(SnapshotParams)), "")
+    lock = next((s.params.lock for s in plan.steps_of(TakeSnapshot.Params)), "")
     build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
-    leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageParams), *plan.steps_of(TidyParams)]
+    leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
     if previous and leftovers:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in leftovers])
     return build.plan("release", f"undo {run}")

@@ -1,3 +1,4 @@
+# Parameters: file timeout needed share
 set -u; umask 077
 . ./maintenance/etcd/external_member.sh
 file=$1 patience=$2 needed=$3 share=$4

@@ -11,22 +11,21 @@ from typing import Any
 
 import msgspec
 
+from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, read_facts, recorded
 from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
 from orchestrator.maintenance.backups import recovery_archive as recovery
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
-from orchestrator.maintenance.backups.take_snapshot import read_record, staged_snapshot
+from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
 from orchestrator.maintenance.storage import catalogue, records, retention
 from orchestrator.maintenance.storage.destinations.url import missing_directory, open_store, parse_destination
 from orchestrator.maintenance.storage.encryption import measure, memory_file, pack
 from orchestrator.maintenance.storage.records import Part, Record
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 
 #: The local directory of files on their way to a destination.
 STAGING = "staging"
@@ -44,40 +43,38 @@ _COLLECT = script(__file__, "collect_recovery_set.sh")
 # ---- recovery set -----------------------------------------------------------------------------------------------
 
 
-class RecoverySetParams(Params, frozen=True):
-    ACTION = "etcd.recovery"
-
-    file: str
-    recipients: tuple[str, ...]  # age public keys; none for no encryption
-    snapshot: str = ""  # the staged file of the snapshot that the set belongs to
-
-
-class StoreRecoverySet:
+class StoreRecoverySet(Converge):
     """Collect the files that new machines need for a rebuild, and encrypt them."""
 
-    params = RecoverySetParams
+    name = "etcd.recovery"
+    label = "collect the recovery set"
 
-    def probe(self, reader: ClusterReader, step: Step[RecoverySetParams]) -> Facts:
-        return {"there": reader.local_file(step.params.file) is not None}
+    class Params(StepParams, frozen=True):
+        file: str
+        recipients: tuple[str, ...]  # age public keys; none for no encryption
+        snapshot: str = ""  # the staged file of the snapshot that the set belongs to
 
-    def decide(self, facts: Facts, step: Step[RecoverySetParams], previous: Previous) -> Decision:
-        return (
-            Done("collected") if facts["there"] else Needed("collect certificates, keys, manifests and configuration")
-        )
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        there: bool  # the recovery set is staged on this machine
 
-    def apply(self, writer: ClusterWriter, step: Step[RecoverySetParams], facts: Facts, run: StepContext) -> None:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(there=reader.local_file(step.params.file) is not None)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Done("collected") if facts.there else Needed("collect certificates, keys, manifests and configuration")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
         # An incomplete set does not fail this step, so that the snapshot is still stored: see `CheckComplete`.
         run.guard()
-        host = writer.host(step.node)
+        drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0
         layout, manifests = writer.layout(step.node), host_facts(writer, step.node).manifests
         flags = [pair for name, manifest in manifests.items() for pair in referenced_files(manifest.text, name)]
         named = [*kubelet_files(layout), *(path for flag, path in flags if not _WRITTEN.search(flag))]
-        result = host.run(["sh", "-c", _COLLECT, "sh", *named], timeout_s=timeout_s, repeatable=True, private=True)
-        check_result(
-            host, result, remedy=f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
-        )
+        remedy = f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
+        argv = invocation(_COLLECT, paths=named)
+        result = run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy, private=True)
         archive = result.stdout
         try:
             archive = recovery.with_layout(archive, layout)
@@ -103,39 +100,42 @@ class StoreRecoverySet:
             run.emit("etcd.reserved", level="warning", why=why)
 
 
-class CheckCompleteParams(Params, frozen=True):
-    ACTION = "etcd.complete"
-
-    file: str  # the staged recovery set, or the snapshot that was restored into a temporary etcd
-
-
-class CheckComplete:
+class CheckComplete(Converge):
     """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed."""
 
-    params = CheckCompleteParams
+    name = "etcd.complete"
+    label = "check the backup"
 
-    def probe(self, reader: ClusterReader, step: Step[CheckCompleteParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        file: str  # the staged recovery set, or the snapshot that was restored into a temporary etcd
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        why: str = ""  # what is wrong with the backup
+        remedy: str = ""
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         file = _problem_file(reader.local_path(step.params.file))
-        return json.loads(file.read_text()) if file.is_file() else {}
+        return read_facts(json.loads(file.read_text()), self.Facts) if file.is_file() else self.Facts()
 
-    def decide(self, facts: Facts, step: Step[CheckCompleteParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
-        if facts or not previous:
-            return Needed(facts.get("why", "check that the backup is complete"))
+        if facts.why or not previous:
+            return Needed(facts.why or "check that the backup is complete")
         before = known_problem(step, previous)
         return Done(f"reported before: {before}" if before else "nothing is missing")
 
-    def apply(self, writer: ClusterWriter, step: Step[CheckCompleteParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Report the problem only once, because a resumed run does not collect a new set."""
-        if facts:
+        if facts.why:
             _problem_file(writer.local_path(step.params.file)).unlink(missing_ok=True)
-            remedy = f"{facts['remedy']}\nthen run the backup again"
-            raise BackupError(f"the snapshot is stored, but {facts['why']}", remedy=remedy)
+            remedy = f"{facts.remedy}\nthen run the backup again"
+            raise BackupError(f"the snapshot is stored, but {facts.why}", remedy=remedy)
 
 
 def known_problem(step: Step[Any], previous: Previous) -> str:
     """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
-    return str(previous.get(step.id, {}).get("why", ""))
+    before = recorded(previous, step.id, CheckComplete.Facts)
+    return before.why if before else ""
 
 
 def save_problem(staged: Path, why: str, remedy: str) -> None:
@@ -166,40 +166,42 @@ def _kubeadm_configuration(reader: ClusterReader, step: Step[Any]) -> str:
 # ---- destinations -----------------------------------------------------------------------------------------------
 
 
-class StoreParams(Params, frozen=True):
-    ACTION = "etcd.store"
-
-    file: str
-    recovery: str  # the staged recovery set; "" without one
-    destinations: tuple[str, ...]
-    recipients: tuple[str, ...]  # age public keys; none for no encryption
-    level: int | None  # the compression level of zstd; None for no compression
-    pin: str  # why the snapshot is pinned; "" if it is not
-    used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
-
-
-class StoreSnapshot:
+class StoreSnapshot(Converge):
     """Upload the snapshot with its record to every destination."""
 
-    params = StoreParams
+    name = "etcd.store"
+    label = "store the snapshot"
 
-    def __init__(self) -> None:
+    class Params(StepParams, frozen=True):
+        file: str
+        recovery: str  # the staged recovery set; "" without one
+        destinations: tuple[str, ...]
+        recipients: tuple[str, ...]  # age public keys; none for no encryption
+        level: int | None  # the compression level of zstd; None for no compression
+        pin: str  # why the snapshot is pinned; "" if it is not
+        used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        stored: dict[str, bool | str]  # destination -> whether it has the snapshot, or why it cannot be read
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
         self._packed: dict[str, tuple[Path, Part]] = {}
 
-    def probe(self, reader: ClusterReader, step: Step[StoreParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         record = read_record(reader.local_file(step.params.file))
         if record is None:
-            return {"stored": {}}
-        return {"stored": {url: _is_stored(reader, step, url, record) for url in step.params.destinations}}
+            return self.Facts(stored={})
+        return self.Facts(stored={url: _is_stored(reader, step, url, record) for url in step.params.destinations})
 
-    def decide(self, facts: Facts, step: Step[StoreParams], previous: Previous) -> Decision:
-        missing = [url for url in step.params.destinations if facts["stored"].get(url) is not True]
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        missing = [url for url in step.params.destinations if facts.stored.get(url) is not True]
         return Needed(f"to {', '.join(missing)}") if missing else Done("at every destination")
 
-    def apply(self, writer: ClusterWriter, step: Step[StoreParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         path, record = staged_snapshot(writer, step.params.file)
         failed: list[tuple[str, OrchestratorError]] = []
-        done = [url for url, stored in facts["stored"].items() if stored is True]
+        done = [url for url, stored in facts.stored.items() if stored is True]
         for url in (u for u in step.params.destinations if u not in done):
             run.guard()
             try:
@@ -216,7 +218,7 @@ class StoreSnapshot:
             raise first
 
     def _put(
-        self, writer: ClusterWriter, step: Step[StoreParams], path: Path, record: Record, url: str, run: StepContext
+        self, writer: ClusterWriter, step: Step[Params], path: Path, record: Record, url: str, run: StepContext
     ) -> None:
         destination = parse_destination(url)
         store = writer.store(destination.url, step.node, open_store)
@@ -243,7 +245,7 @@ class StoreSnapshot:
         store.put_bytes(records.encode(record), name + records.RECORD)
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
 
-    def _pack(self, step: Step[StoreParams], path: Path, record: Record) -> tuple[Path, Part]:
+    def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
         """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
         if step.id not in self._packed:
             level, recipients = step.params.level, step.params.recipients
@@ -275,48 +277,49 @@ def _is_stored(reader: ClusterReader, step: Step[Any], url: str, record: Record)
 # ---- retention --------------------------------------------------------------------------------------------------
 
 
-class RetentionParams(Params, frozen=True):
-    ACTION = "etcd.retain"
-
-    file: str
-    destinations: tuple[str, ...]
-    keep: str  # the policy, as `--keep` takes it
-    unfinished: tuple[str, ...]  # runs that have not completed. Their snapshots are kept
-    recovery: str  # the staged recovery set; "" without one
-
-
-class ApplyRetention:
+class ApplyRetention(Converge):
     """Delete the snapshots of this cluster that the policy does not keep."""
 
-    params = RetentionParams
+    name = "etcd.retain"
+    label = "delete old snapshots"
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(StepParams, frozen=True):
+        file: str
+        destinations: tuple[str, ...]
+        keep: str  # the policy, as `--keep` takes it
+        unfinished: tuple[str, ...]  # runs that have not completed. Their snapshots are kept
+        recovery: str  # the staged recovery set; "" without one
 
-    def probe(self, reader: ClusterReader, step: Step[RetentionParams]) -> Facts:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        going: (
+            dict[str, dict[str, str]] | None
+        )  # destination -> snapshot -> why it is deleted; None before the snapshot
+        why: str = ""  # why nothing is deleted
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Return for each destination the snapshots to delete, with the reasons."""
         # Nothing is deleted before there is a new snapshot, or for one whose recovery set lacks something: older sets
         # may be complete.
         record = read_record(reader.local_file(step.params.file))
         if record is None:
-            return {"going": None}
+            return self.Facts(going=None)
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
-            return {"going": {}, "why": "the new recovery set is incomplete"}
+            return self.Facts(going={}, why="the new recovery set is incomplete")
         urls = (url for url in step.params.destinations if not parse_destination(url).file)
-        return {"going": {url: self._expired(reader, step, url, record) for url in urls}}
+        return self.Facts(going={url: self._expired(reader, step, url, record) for url in urls})
 
-    def decide(self, facts: Facts, step: Step[RetentionParams], previous: Previous) -> Decision:
-        if facts["going"] is None:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.going is None:
             return Needed(f"apply the retention policy {step.params.keep}")
-        names = [name for expired in facts["going"].values() for name in expired]
+        names = [name for expired in facts.going.values() for name in expired]
         if not names:
-            return Done(facts.get("why", "nothing to delete"))
+            return Done(facts.why or "nothing to delete")
         return Needed(f"{len(names)} to delete: {', '.join(names[:3])}")
 
-    def apply(self, writer: ClusterWriter, step: Step[RetentionParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Delete the files of each snapshot, the record last, so that a partly deleted snapshot is deleted later."""
-        for url, expired in (facts["going"] or {}).items():
+        for url, expired in (facts.going or {}).items():
             store = writer.store(url, step.node, open_store)
             for stored in catalogue.read(store).snapshots:
                 if stored.record.name in expired:
@@ -326,13 +329,13 @@ class ApplyRetention:
                     why = expired[stored.record.name]
                     run.emit("etcd.removed", destination=store.url, snapshot=stored.record.name, why=why)
 
-    def _expired(self, reader: ClusterReader, step: Step[RetentionParams], url: str, new: Record) -> dict[str, str]:
+    def _expired(self, reader: ClusterReader, step: Step[Params], url: str, new: Record) -> dict[str, str]:
         stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
         ours = [s for s in stored if (s.record.cluster, s.record.ca_sha256) == (new.cluster, new.ca_sha256)]
         results = retention.evaluate(
             [s.record for s in ours],
             retention.parse(step.params.keep),
-            self._clock.wall(),
+            self.clock.wall(),
             unfinished=step.params.unfinished,
             good={s.record.name for s in ours if not s.wrong},
         )
@@ -347,48 +350,47 @@ def staged_files(directory: Path, plan: str) -> list[Path]:
     return list(directory.glob(f"*{plan}.*")) if directory.is_dir() else []
 
 
-class SupersedeParams(Params, frozen=True):
-    ACTION = "etcd.supersede"
+class _StagedFilesStep(Converge):
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        left: list[str]  # the names of the staged files
 
-    plans: tuple[str, ...]  # failed runs, whose files are no longer needed
-
-
-class _StagedFilesStep:
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         run.guard()
-        for name in facts["left"]:
+        for name in facts.left:
             (writer.local_path(STAGING) / name).unlink(missing_ok=True)
 
 
 class SupersedeBackups(_StagedFilesStep):
     """Delete the staged files of earlier backups: this one takes a newer snapshot."""
 
-    params = SupersedeParams
+    name = "etcd.supersede"
+    label = "clean up after failed backups"
 
-    def probe(self, reader: ClusterReader, step: Step[SupersedeParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        plans: tuple[str, ...]  # failed runs, whose files are no longer needed
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> _StagedFilesStep.Facts:
         files = (path for plan in step.params.plans for path in staged_files(reader.local_path(STAGING), plan))
-        return {"left": sorted(path.name for path in files)}
+        return self.Facts(left=sorted(path.name for path in files))
 
-    def decide(self, facts: Facts, step: Step[SupersedeParams], previous: Previous) -> Decision:
-        if facts["left"]:
+    def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.left:
             return Needed(f"temporary files from failed runs: {', '.join(step.params.plans)}")
         return Done("no temporary files from failed runs")
 
 
-class UnstageParams(Params, frozen=True):
-    """The files are those of `plan`."""
-
-    ACTION = "etcd.unstage"
-
-
 class UnstageFiles(_StagedFilesStep):
-    params = UnstageParams
+    name = "etcd.unstage"
+    label = "delete local temporary files"
 
-    def probe(self, reader: ClusterReader, step: Step[UnstageParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """The files are those of `plan`."""
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> _StagedFilesStep.Facts:
         """List the files. Only `undo` deletes the saved problems, because `CheckComplete` reads them."""
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
-        return {"left": sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM)}
+        return self.Facts(left=sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM))
 
-    def decide(self, facts: Facts, step: Step[UnstageParams], previous: Previous) -> Decision:
+    def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when there are none. Before the first step, files are still to come."""
-        return Needed("the staged snapshot") if facts["left"] or not previous else Done("no temporary files")
+        return Needed("the staged snapshot") if facts.left or not previous else Done("no temporary files")

@@ -3,6 +3,7 @@
 # stays in place, and the manifest gets the new path: in the three lines that kubeadm generates from its `dataDir`, and
 # nowhere else.
 # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
+# Parameters: plan data target units
 set -eu; umask 077
 plan=$1 data=$2 target=$3 units=$4; shift 4
 . ./maintenance/components/etcd_places.sh; . ./maintenance/components/kubelet.sh

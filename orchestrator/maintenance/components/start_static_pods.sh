@@ -3,6 +3,7 @@
 # start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
 # `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
 . ./maintenance/components/etcd_data.sh; . ./maintenance/health/kubelet_access.sh; . ./cluster/facts/pod_logs.sh
+# Parameters: names...
 for name in "$@"; do
   if ! static_among "$name"; then let_go "$name"
   elif [ ! -f "$pods/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi

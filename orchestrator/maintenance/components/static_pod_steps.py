@@ -10,19 +10,30 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import Section, define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import FactUnreadable
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 
 #: Reads the control plane's static pods and etcd's data during a restore. Its arguments are the name of the restore's
 #: plan, etcd's data directory, the new data directory if any, and the units of components that are services.
 RESTORE = define("restore", script(__file__, "static_pod_facts.sh"), 30.0)
 #: These stop before etcd does, and start after it. Source: Kubernetes, "Restoring an etcd cluster".
 SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+
+Arguments = Mapping[str, str | Sequence[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +52,7 @@ class ControlPlane:
     units: tuple[str, ...] = ()  # as in `HostParams`
 
 
-class HostParams(Params, frozen=True, kw_only=True):
+class HostParams(StepParams, frozen=True, kw_only=True):
     """The data directory on the host. Plan builders fill it in."""
 
     LOCK = "both"
@@ -51,39 +62,64 @@ class HostParams(Params, frozen=True, kw_only=True):
     units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
 
 
-class HostStep:
-    """A step that runs a script on one host, to change static pods or etcd's data."""
+class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
+    """The control plane components of a host, and etcd's data directories there."""
 
-    shell: str  # the script; it needs etcd_data.sh
+    manifests: list[str] = []  # the components that may run: a manifest is in place, or a unit is not kept down
+    aside: list[str] = []  # those that the run has stopped, and can start again
+    kept_down: list[str] = []  # those among them that are services
+    processes: list[str] = []  # those that are running
+    halted: bool = False  # the run has stopped the kubelet
+    beside: bool = False  # a directory for the restored data exists
+    staged: bool = False  # the restored data is complete
+    raised: bool = False  # the old data has been given a higher revision
+    before: bool = False  # the old data has been set aside
+    before_bytes: int = 0
+    old: str = ""  # where the old data is
+    member: bool = False  # the data directory contains a member
+    occupied: bool = False  # the new data directory is in use
+    released: bool = False  # the old data has been put back
+    forgotten: bool = False  # the old data has been deleted
+    pointed: bool = False  # etcd.yaml points to the restored data
+
+
+class ScriptStep(Converge):
+    """A step that runs one script on its host."""
+
+    shell: str  # the script
     undo_hint = "; or undo the run, which puts everything back"  # the end of the hint if the script fails
 
-    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Any, run: StepContext) -> None:
+        run.guard()
+        self.run_script(writer, step, self.shell, **self.arguments(step, facts))
+
+    def places(self, params: Any) -> Arguments:
+        """Return the parameters that every script has."""
+        return {"plan": params.plan, "data": params.data, "target": params.target, "units": " ".join(params.units)}
+
+    def arguments(self, step: Step[Any], facts: Any) -> Arguments:
+        """Return the other parameters of this step's script."""
+        return {}
+
+    def run_script(
+        self, writer: ClusterWriter, step: Step[Any], shell: str, /, **arguments: str | Sequence[str]
+    ) -> None:
+        """Run any script on the step's host."""
+        argv = invocation(shell, **self.places(step.params), **arguments)
+        remedy = f"fix that on {step.node}, then resume{self.undo_hint}"
+        run_command(writer, step.node, argv, timeout_s=step.timeout_s or 600.0, remedy=remedy)
+
+
+class HostStep(ScriptStep):
+    """A step that changes static pods or etcd's data. Its script sources etcd_data.sh."""
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> StaticPodFacts:
         answer = sections(reader.ask(step.node, RESTORE, *query_words(step.params)))
         if "end" not in answer:
             raise FactUnreadable(
                 f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume"
             )
         return parse_static_pods(answer)
-
-    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        run.guard()
-        self.run_script(writer, step, self.shell, self.words(step, facts))
-
-    def places(self, params: Any) -> tuple[str, ...]:
-        """Return the first arguments of every script."""
-        return params.plan, params.data, params.target, " ".join(params.units)
-
-    def words(self, step: Step[Any], facts: Facts) -> Sequence[str]:
-        """Return the other arguments of this step's script."""
-        return ()
-
-    def run_script(self, writer: ClusterWriter, step: Step[Any], shell: str, words: Sequence[str] = ()) -> None:
-        """Run any script on the step's host."""
-        host = writer.host(step.node)
-        argv = ["sh", "-c", shell, "sh", *self.places(step.params), *words]
-        done = host.run(argv, timeout_s=step.timeout_s or 600.0, repeatable=True)
-        check_result(host, done, remedy=f"fix that on {step.node}, then resume{self.undo_hint}")
-        writer.host(step.node)  # drops cached facts
 
 
 def query_words(params: HostParams) -> tuple[str, ...]:
@@ -93,100 +129,104 @@ def query_words(params: HostParams) -> tuple[str, ...]:
     return (params.plan, params.data, params.target) if params.target else (params.plan, params.data)
 
 
-def needed_unless_running(facts: Facts, step: Step[Any], why: str, *names: str, stopped: str = "") -> Needed | Blocked:
+def needed_unless_running(
+    facts: StaticPodFacts, step: Step[Any], why: str, *names: str, stopped: str = ""
+) -> Needed | Blocked:
     """Return Blocked if one of these static pods runs on the host. `stopped` is the id of the step that stops it."""
-    running = [name for name in names if name in facts["processes"]]
+    running = [name for name in names if name in facts.processes]
     if not running:
         return Needed(why)
     remedy = "resume the run, which stops it first" if stopped else "stop it, then resume"
     return Blocked(f"{step.node}: {', '.join(running)} is running", remedy, until=stopped, then=why)
 
 
-def parse_static_pods(answer: Mapping[str, Sequence[Section]]) -> Facts:
+def parse_static_pods(answer: Mapping[str, Sequence[Section]]) -> StaticPodFacts:
     """Return the facts in an answer to `RESTORE`."""
     before = answer["before"][0] if "before" in answer else None
     size = before.text.strip() if before else ""
     free, held = ([section.words[0] for section in answer.get(key, ())] for key in ("free", "held"))
     manifests, aside = (_manifest_names(answer[key][0].text) if key in answer else [] for key in ("manifests", "aside"))
-    return {
-        "manifests": manifests + free,
-        "aside": aside + held,
-        **({"kept_down": held} if held else {}),  # `held` is a fact of packages, which every undo reads
-        "processes": sorted({section.words[0] for section in answer.get("process", ())}),
-        **{key: key in answer for key in ("halted", "beside", "staged", "raised", "before", "member", "occupied")},
-        **{key: key in answer for key in ("released", "forgotten")},
-        "before_bytes": int(size) if size.isdigit() else 0,
-        "old": before.words[0] if before else "",
-        # Whether etcd.yaml points to the restored data. While there are two copies, both must.
-        "pointed": "pointed" in answer and "elsewhere" not in answer,
-    }
+    return StaticPodFacts(
+        manifests=manifests + free,
+        aside=aside + held,
+        kept_down=held,  # not named `held`, a fact of packages that every undo reads
+        processes=sorted({section.words[0] for section in answer.get("process", ())}),
+        halted="halted" in answer,
+        beside="beside" in answer,
+        staged="staged" in answer,
+        raised="raised" in answer,
+        before="before" in answer,
+        before_bytes=int(size) if size.isdigit() else 0,
+        old=before.words[0] if before else "",
+        member="member" in answer,
+        occupied="occupied" in answer,
+        released="released" in answer,
+        forgotten="forgotten" in answer,
+        pointed="pointed" in answer and "elsewhere" not in answer,  # while there are two copies, both must point there
+    )
 
 
 def _manifest_names(text: str) -> list[str]:
     return sorted(line.removeprefix("./").removesuffix(".yaml") for line in text.split())
 
 
-class StopParams(HostParams, frozen=True):
-    """Names of static pods."""
-
-    ACTION = "restore.stop"
-
-    names: tuple[str, ...]
-    by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
-    back: bool = False  # for an undo: they stop only if there is old data to put back
-
-
 class StopStaticPods(HostStep):
     """Move manifests out of the kubelet's directory, and wait until the processes have exited."""
 
-    params: type[Params] = StopParams
+    name = "restore.stop"
+    label = "stop"
+    label_has_mark = True
     shell = script(__file__, "stop_static_pods.sh")
 
-    def decide(self, facts: Facts, step: Step[StopParams], previous: Previous) -> Decision:
+    class Params(HostParams, frozen=True):
+        """Names of static pods."""
+
+        names: tuple[str, ...]
+        by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
+        back: bool = False  # for an undo: they stop only if there is old data to put back
+
+    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
         """Done when there is neither a manifest nor a process."""
-        if step.params.back and not facts["before"]:
+        if step.params.back and not facts.before:
             return Done("the old data is in place, so nothing has to stop")
-        left = [n for n in step.params.names if n in facts["manifests"] or n in facts["processes"]]
+        left = [n for n in step.params.names if n in facts.manifests or n in facts.processes]
         return Needed(f"stop {', '.join(left)}") if left else Done(f"stopped: {', '.join(step.params.names)}")
 
-    def words(self, step: Step[StopParams], facts: Facts) -> Sequence[str]:
-        """Return what stops the processes, and the names."""
-        return "kubelet" if step.params.by_kubelet else "hand", *step.params.names
-
-
-class StartParams(HostParams, frozen=True):
-    """Names of static pods."""
-
-    ACTION = "restore.start"
-
-    names: tuple[str, ...]
+    def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
+        return {"who": "kubelet" if step.params.by_kubelet else "hand", "names": step.params.names}
 
 
 class StartStaticPods(HostStep):
     """Move manifests back into the kubelet's directory, and wait for the processes."""
 
-    params: type[Params] = StartParams
+    name = "restore.start"
+    label = "start"
+    label_has_mark = True
     shell = script(__file__, "start_static_pods.sh")
 
-    def decide(self, facts: Facts, step: Step[StartParams], previous: Previous) -> Decision:
+    class Params(HostParams, frozen=True):
+        """Names of static pods."""
+
+        names: tuple[str, ...]
+
+    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
         """Done when every component with a manifest is running."""
         if not previous:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
-        known = self.words(step, facts)
-        waiting = [
-            n
-            for n in known
-            if n not in facts["manifests"] or n not in facts["processes"] or n in facts.get("kept_down", ())
-        ]
+        known = _with_manifest(step, facts)
+        waiting = [n for n in known if n not in facts.manifests or n not in facts.processes or n in facts.kept_down]
         if not known:
             return Blocked(
                 f"{step.node} has no manifest for {', '.join(step.params.names)}",
                 f"look for it in /etc/kubernetes on {step.node}",
             )
-        if not waiting and facts["halted"]:  # the command that stopped the kubelet was killed
+        if not waiting and facts.halted:  # the command that stopped the kubelet was killed
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(f"running: {', '.join(known)}")
 
-    def words(self, step: Step[StartParams], facts: Facts) -> Sequence[str]:
-        """Return the names that have a manifest."""
-        return [name for name in step.params.names if name in facts["manifests"] or name in facts["aside"]]
+    def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
+        return {"names": _with_manifest(step, facts)}
+
+
+def _with_manifest(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:
+    return [name for name in step.params.names if name in facts.manifests or name in facts.aside]

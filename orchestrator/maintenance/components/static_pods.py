@@ -9,19 +9,35 @@ from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_static_pods
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC, OtherData, data_dir, keep_data, parse_other_data
-from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.protocols import ClusterReader, JobStatus
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Step
+from orchestrator.engine.plan import Step, StepFacts
 from orchestrator.errors import HostError
 from orchestrator.maintenance.packages.steps import host_facts, target_version
 
 
-def static_pod_versions(host: HostFacts) -> dict[str, Any]:
-    """Return the versions of static pods, by manifest and by process, as JSON values."""
-    return {
-        "manifests": {name: str(m.version) for name, m in host.manifests.items() if name in STATIC},
-        "components": {name: str(v) for name, v in host.components.items() if name in STATIC},
-    }
+class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
+    """The versions of a host's static pods, and the state of the step's command that changes them."""
+
+    manifests: dict[str, str] = {}  # component -> the version in its manifest
+    components: dict[str, str] = {}  # component -> the version of its process
+    trace: str = "absent"  # the `JobStatus.state` of the command
+    rc: int = -1
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether the command exited with code 0."""
+        return self.trace == "ended" and self.rc == 0
+
+
+def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
+    """Return the versions of static pods, by manifest and by process."""
+    return StaticPodVersions(
+        manifests={name: str(m.version) for name, m in host.manifests.items() if name in STATIC},
+        components={name: str(v) for name, v in host.components.items() if name in STATIC},
+        trace=job.state,
+        rc=job.rc,
+    )
 
 
 def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
@@ -58,10 +74,10 @@ def find_misplaced_data(
 def describe_static_pods(reader: ClusterReader, node: str) -> str:
     """Describe what is running on a control plane node, for an error."""
     try:
-        versions = static_pod_versions(host_facts(reader, node))
+        versions = static_pod_versions(host_facts(reader, node), JobStatus("absent"))
     except HostError as err:
         return f"cannot determine what is running on {node}: {err}"
-    manifests, components = versions["manifests"], versions["components"]
+    manifests, components = versions.manifests, versions.components
     pods = []
     for name in STATIC:
         if name in manifests or name in components:

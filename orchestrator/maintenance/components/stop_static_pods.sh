@@ -5,6 +5,7 @@
 # Source: etcd 3.6, `TryTransferLeadershipOnShutdown`: five seconds and two election timeouts.
 # If etcd is a static pod here, the kubelet is started again when etcd has stopped, too, which is the next step.
 . ./maintenance/components/etcd_data.sh
+# Parameters: who names...
 who=$1; shift
 if static_among "$@"; then
   # shellcheck disable=SC2174  # the parent directory exists

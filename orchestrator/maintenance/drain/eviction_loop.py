@@ -33,8 +33,8 @@ from orchestrator.output.text import count
 from orchestrator.text import NAMES, elapsed
 
 if TYPE_CHECKING:
+    from orchestrator.engine.actions import StepContext
     from orchestrator.engine.plan import Step
-    from orchestrator.engine.runner import StepContext
     from orchestrator.maintenance.eviction.judging import JudgedPods
     from orchestrator.maintenance.eviction.params import DrainParams
 

@@ -6,20 +6,18 @@ import math
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
 from orchestrator.errors import ApiError, describe_error
 from orchestrator.kube.protocols import Evicted, TryLater
 from orchestrator.maintenance.drain.waits import TURN, WAITING_FOR
-from orchestrator.output.text import count
 from orchestrator.text import elapsed, shorten
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from orchestrator.engine.actions import StepContext
     from orchestrator.engine.parallel import Workers
-    from orchestrator.engine.runner import StepContext
     from orchestrator.kube.model import EvictionRequest, Pod
-    from orchestrator.kube.protocols import EvictionAnswer, KubeReader, KubeWriter
+    from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
     from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
 
 #: The polling interval for the requests.
@@ -154,25 +152,3 @@ def _attended(request: EvictionRequest, wall: float) -> bool:
     """Return whether a responder works on the request, or the controller will pass it on to the next one."""
     absent = not request.responder or (request.responder == EVICTOR and not request.says)
     return not absent and wall - request.heard_at < SILENT_S
-
-
-class WithdrawRequestsParams(Params, frozen=True):
-    """Withdraw the eviction requests of a drain."""
-
-    ACTION = "node.withdraw_requests"
-
-
-class WithdrawRequests:
-    """The undo step that withdraws requests. Otherwise Kubernetes would keep evicting pods after the run."""
-
-    params = WithdrawRequestsParams
-
-    def probe(self, reader: KubeReader, step: Step[WithdrawRequestsParams]) -> Facts:
-        return {"requests": len(reader.eviction_requests(step.node) or ())}
-
-    def decide(self, facts: Facts, step: Step[WithdrawRequestsParams], previous: Previous) -> Decision:
-        """Return Needed while a request for a pod of the node exists."""
-        return Needed(count(facts["requests"], "EvictionRequest")) if facts["requests"] else Done("there are none")
-
-    def apply(self, writer: KubeWriter, step: Step[WithdrawRequestsParams], facts: Facts, run: StepContext) -> None:
-        withdraw(writer, step.node, run)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from orchestrator.engine.plan import StepFacts
 from orchestrator.maintenance.eviction.budgets import closed
 from orchestrator.maintenance.eviction.handling import EVICTION, Handling
 from orchestrator.maintenance.eviction.placement import ignores_cordon, moves, why_no_node
@@ -12,13 +13,23 @@ from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.output.text import count
 
 if TYPE_CHECKING:
-    from orchestrator.engine.plan import Facts
     from orchestrator.kube.model import Budget, Pod
     from orchestrator.kube.protocols import KubeReader
     from orchestrator.maintenance.forecast.survey import DrainSurvey
 
 
-def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Sequence[Pod]) -> Facts:
+class Expectations(StepFacts, frozen=True, kw_only=True):
+    """What the forecast expects of the drain of one node."""
+
+    moves: int = 0  # the number of pods whose replacement starts first
+    relabels: bool = False  # the drain may change labels of pods, which an undo has to restore
+    down: dict[str, str] = {}  # workload -> why it has downtime
+    stay: dict[str, list[str]] = {}  # pod -> why it cannot be replaced first, although that is required
+    notes: list[str] = []
+    without: dict[str, str] = {}  # what the drain has to do without -> why
+
+
+def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Sequence[Pod]) -> Expectations:
     """Return those facts of the drain step that depend on the rest of the cluster. Empty ones are left out."""
     known = survey.handlings_on(node)
     handlings = {pod.key: known.get(pod.key, EVICTION) for pod in pods}
@@ -34,21 +45,19 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
     unschedulable = [pod for pod in pods if moves(pod) and not ignores_cordon(pod) and not handlings[pod.key].has_room]
     others = [each for each in survey.facts.nodes if each.name != node]
     blocked = [pod for pod in pods if pod.ready and pod.key in fates and fates[pod.key][1].verdict is Verdict.NEVER]
-    found = {
-        "moves": sum(each.moves_first for each in handlings.values()),
-        "relabels": any(map(_may_relabel, handlings.values())),
-        "down": {
+    without = {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)} if unschedulable else {}
+    return Expectations(
+        moves=sum(each.moves_first for each in handlings.values()),
+        relabels=any(map(_may_relabel, handlings.values())),
+        down={
             name: obstacles[key]
             for key, (name, fate) in fates.items()
             if key in obstacles and fate.verdict is Verdict.DOWN and not fate.pending
         },
-        "stay": {key: [why] for key, why in obstacles.items() if handlings[key].required},
-        "notes": _always_blocking([pod for pod in blocked if not handlings[pod.key].moves_first], survey.facts.budgets),
-        "without": {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)}
-        if unschedulable
-        else {},
-    }
-    return {name: value for name, value in found.items() if value}
+        stay={key: [why] for key, why in obstacles.items() if handlings[key].required},
+        notes=_always_blocking([pod for pod in blocked if not handlings[pod.key].moves_first], survey.facts.budgets),
+        without=without,
+    )
 
 
 def _may_relabel(handling: Handling) -> bool:

@@ -19,7 +19,7 @@ from orchestrator.output.text import count
 from orchestrator.text import shorten
 
 if TYPE_CHECKING:
-    from orchestrator.engine.runner import StepContext
+    from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader
     from orchestrator.maintenance.forecast.facts import ClusterFacts
 

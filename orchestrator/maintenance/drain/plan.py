@@ -7,11 +7,12 @@ from typing import Any
 
 import msgspec
 
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
-from orchestrator.maintenance.drain.eviction_requests import WithdrawRequestsParams
-from orchestrator.maintenance.drain.jobs import AwaitJobsParams
-from orchestrator.maintenance.drain.moves.steps import EndMovesParams
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreSchedulingParams, UncordonParams
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step, recorded
+from orchestrator.maintenance.drain.job_steps import AwaitJobs
+from orchestrator.maintenance.drain.moves.steps import EndMoves
+from orchestrator.maintenance.drain.request_steps import WithdrawRequests
+from orchestrator.maintenance.drain.steps import Drain
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon, was_unschedulable
 from orchestrator.maintenance.eviction.params import DrainParams
 
 #: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
@@ -24,14 +25,14 @@ def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
     """Cordon all nodes together."""
     names = tuple(nodes)
     build = PlanBuilder()
-    _cordon(build, names, CordonParams(owner=owner, reason=reason))
+    _cordon(build, names, Cordon.Params(owner=owner, reason=reason))
     return build.plan("cordon", _title("cordon", names))
 
 
 def uncordon(nodes: Iterable[str], *, owner: str, force_owner: bool, moving: Iterable[str] = ()) -> Plan:
     """Uncordon all nodes together. Then clean up the moves that a killed drain left on the `moving` nodes."""
     names = tuple(nodes)
-    params = UncordonParams(owner=owner, force_owner=force_owner)
+    params = Uncordon.Params(owner=owner, force_owner=force_owner)
     build = PlanBuilder()
     build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in names))
     _end_moves(build, moving)
@@ -53,7 +54,7 @@ def drain(
     """
     names = tuple(nodes)
     build = PlanBuilder()
-    _cordon(build, names, CordonParams(owner=owner, reason=reason))
+    _cordon(build, names, Cordon.Params(owner=owner, reason=reason))
     for wave in waves or ((name,) for name in names):
         build.wave(*(empty_node(build, name, flags, timeout_s) for name in wave))
     return build.plan("drain", _title("drain", names))
@@ -61,10 +62,10 @@ def drain(
 
 def empty_node(build: PlanBuilder, node: str, flags: DrainParams, timeout_s: float | None) -> list[Step[Any]]:
     """Drain a node that an earlier step cordons. If `flags` ask for that, let its Jobs finish first."""
-    cordon = build.latest(node, CordonParams)
+    cordon = build.latest(node, Cordon.Params)
     steps: list[Step[Any]] = []
     if flags.wait_for_jobs_s:
-        jobs = AwaitJobsParams(cordon=cordon, pod_selector=flags.pod_selector)
+        jobs = AwaitJobs.Params(cordon=cordon, pod_selector=flags.pod_selector)
         steps.append(build.step(node, jobs, flags.wait_for_jobs_s))
     return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon), timeout_s)]
 
@@ -73,10 +74,12 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
     end_moves(build, plan, previous)
-    started = [step for step in plan.steps_of(CordonParams) if step.id in previous]
+    started = [step for step in plan.steps_of(Cordon.Params) if step.id in previous]
     steps = (
         build.step(
-            step.node, RestoreSchedulingParams(found_unschedulable=previous[step.id]["unschedulable"]), PATCH_TIMEOUT_S
+            step.node,
+            RestoreScheduling.Params(found_unschedulable=was_unschedulable(previous, step.id)),
+            PATCH_TIMEOUT_S,
         )
         for step in started
     )
@@ -87,18 +90,20 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
 
 def end_moves(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
     """Add waves that end what the drains of `plan` began, if there were any: eviction requests, then moves."""
-    if asking := dict.fromkeys(s.node for s in plan.steps_of(DrainParams) if "requests" in previous.get(s.id, {})):
-        build.wave(*([build.step(node, WithdrawRequestsParams(), END_MOVES_TIMEOUT_S)] for node in asking))
-    relabeling = (s for s in plan.steps_of(DrainParams) if {"moves", "relabels"} & previous.get(s.id, {}).keys())
-    _end_moves(build, (step.node for step in relabeling))
+    begun = [
+        (step.node, facts) for step in plan.steps_of(DrainParams) if (facts := recorded(previous, step.id, Drain.Facts))
+    ]
+    if asking := dict.fromkeys(node for node, facts in begun if facts.requests is not None):
+        build.wave(*([build.step(node, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)] for node in asking))
+    _end_moves(build, (node for node, facts in begun if facts.moves or facts.relabels))
 
 
 def _end_moves(build: PlanBuilder, found: Iterable[str]) -> None:
     if nodes := dict.fromkeys(found):
-        build.wave(*([build.step(node, EndMovesParams(), END_MOVES_TIMEOUT_S)] for node in nodes))
+        build.wave(*([build.step(node, EndMoves.Params(), END_MOVES_TIMEOUT_S)] for node in nodes))
 
 
-def _cordon(build: PlanBuilder, nodes: tuple[str, ...], params: CordonParams) -> None:
+def _cordon(build: PlanBuilder, nodes: tuple[str, ...], params: Cordon.Params) -> None:
     build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in nodes))
 
 

@@ -8,20 +8,22 @@ from contextlib import nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from orchestrator import suggest
-from orchestrator.engine.parallel import Workers
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Plan, Previous, Step
+from orchestrator.engine.actions import Converge, Tools
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Plan, Previous, Step, recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
 from orchestrator.maintenance.drain.eviction_loop import NodeDrain, SharedState
 from orchestrator.maintenance.drain.eviction_requests import withdraw
-from orchestrator.maintenance.drain.expectations import expectations
+from orchestrator.maintenance.drain.expectations import Expectations, expectations
 from orchestrator.maintenance.drain.moves.mover import MOVES
 from orchestrator.maintenance.drain.order import groups
 from orchestrator.maintenance.drain.outcome import report_outcome
 from orchestrator.maintenance.eviction.conditions import DrainConditions
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreSchedulingParams, UncordonParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
 from orchestrator.maintenance.eviction.filters import (
     DAEMON_SET,
     EMPTY_DIR,
@@ -37,8 +39,7 @@ from orchestrator.output.text import count
 from orchestrator.text import names
 
 if TYPE_CHECKING:
-    from orchestrator.engine.clock import Clock
-    from orchestrator.engine.runner import StepContext
+    from orchestrator.engine.actions import StepContext
 
 #: What each of kubectl's flags does to the pods that block a drain, the harmless one first.
 _EFFECTS = {
@@ -55,9 +56,9 @@ def server_dry_run(
     answers: list[tuple[str, EvictionAnswer]] = []
     for step in steps:
         match step.params:
-            case CordonParams():
+            case Cordon.Params():
                 dry_run.would_cordon(dry_run.node(step.node))
-            case UncordonParams() | RestoreSchedulingParams():
+            case Uncordon.Params() | RestoreScheduling.Params():
                 dry_run.would_uncordon(dry_run.node(step.node))
             case DrainParams() as params:
                 ask = dry_run.would_delete if params.disable_eviction else dry_run.would_evict
@@ -74,121 +75,131 @@ def server_dry_run(
     return tuple(answers)
 
 
-class Drain:
+class Drain(Converge):
     """`node.drain`: evict the pods of a node."""
 
-    params = DrainParams
+    name = DrainParams.ACTION
+    label = "drain"
+    doing = "draining"
+    Params = DrainParams
 
-    def __init__(self, make_workers: Callable[[int], Workers], clock: Clock) -> None:
-        self._make_workers = make_workers
-        self._clock = clock
+    class Facts(Expectations, frozen=True, kw_only=True):
+        unschedulable: bool = False
+        evict: list[str] = []  # the pods that have to go
+        refused: dict[str, list[str]] = {}  # pod -> why it blocks the drain
+        waits: dict[str, list[str]] = {}  # the same, for reasons that somebody can remove while the drain waits
+        flags: list[str] = []  # the flags that would allow the refused pods to go
+        remedies: list[str] = []
+        returning: dict[str, str] = {}  # UID -> key of the pods that ignore the cordon
+        pinned: list[str] = []  # the pods with `spec.nodeName`
+        conditions_missing: bool = False  # the node's conditions do not report the drain yet
+        requests: int | None = None  # the number of the node's EvictionRequests; None if the drain makes none
+        responders: list[str] = []  # who responds to these requests
+        jobs: list[str] = []  # the pods that finish before the drain, by `--wait-for-jobs`
+        last: list[int] = []  # the size of each group of `--evict-last`
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
         self._shared = SharedState()
         self._warned: set[str] = set()  # the refusals of moves that have been reported
         self._conditions = DrainConditions()
 
     def probe(self, reader: KubeReader, step: Step[DrainParams]) -> Facts:
-        return self._probe(reader, step, lambda: survey_node(reader, step.node, step.params, self._clock.wall()))
+        return self._probe(reader, step, lambda: survey_node(reader, step.node, step.params, self.clock.wall()))
 
     def probe_in_plan(self, reader: KubeReader, step: Step[DrainParams], plan: Plan) -> Facts:
         """Probe with the forecast of the whole plan, which knows about the other nodes."""
-        return self._probe(reader, step, lambda: survey_plan(reader, plan, self._clock.wall()))
+        return self._probe(reader, step, lambda: survey_plan(reader, plan, self.clock.wall()))
 
     def _probe(self, reader: KubeReader, step: Step[DrainParams], read_survey: Callable[[], DrainSurvey]) -> Facts:
-        judged = judge_pods(reader, step.node, step.params, self._clock.wall())
+        judged = judge_pods(reader, step.node, step.params, self.clock.wall())
         refused = judged.having(PodAction.REFUSE)
         going = [v.pod for v in judged.having(PodAction.EVICT)]
         returning = {p.uid: p.key for p in going if ignores_cordon(p)}
         node = reader.node(step.node)
         unset = step.params.node_conditions and self._conditions.missing(node)
         requests, unasked = _read_requests(reader, step)
-        foreseen = expectations(reader, read_survey(), step.node, going) if going else {}
-        return {
-            "unschedulable": node.unschedulable,
-            "evict": [p.key for p in going],
-            "refused": {v.pod.key: [r.text for r in v.reasons] for v in refused if not v.waits},
-            "waits": {v.pod.key: [r.text for r in v.reasons] for v in refused if v.waits},
-            "flags": sorted({r.flag for v in refused for r in v.reasons if r.flag}),
-            "remedies": sorted({r.remedy for v in refused for r in v.reasons if r.remedy}),
-            "returning": returning,
-            "notes": [],
-            **foreseen,
-            "without": {
-                **({"its kubelet": "pods cannot terminate until it is back"} if going and node.lost else {}),
-                **foreseen.get("without", {}),
-                **({"EvictionRequests": unasked} if going and unasked else {}),
-            },
-            **({"conditions_missing": True} if unset else {}),
-            **({"pinned": pinned} if (pinned := [p.key for p in going if p.pinned]) else {}),
-            **(
-                {}
-                if requests is None
-                else {"requests": requests, "responders": sorted({name for p in going for name in p.responders})}
-            ),
-            **({"jobs": list(judged.jobs)} if judged.jobs else {}),
-            **({"last": [len(group) for group in last]} if (last := groups(going, step.params.evict_last)[1:]) else {}),
-        }
+        foreseen = expectations(reader, read_survey(), step.node, going) if going else Expectations()
+        without = dict(foreseen.without)
+        if going and node.lost:
+            without = {"its kubelet": "pods cannot terminate until it is back", **without}
+        if going and unasked:
+            without["EvictionRequests"] = unasked
+        return self.Facts(
+            **{**msgspec.structs.asdict(foreseen), "without": without},
+            unschedulable=node.unschedulable,
+            evict=[p.key for p in going],
+            refused={v.pod.key: [r.text for r in v.reasons] for v in refused if not v.waits},
+            waits={v.pod.key: [r.text for r in v.reasons] for v in refused if v.waits},
+            flags=sorted({r.flag for v in refused for r in v.reasons if r.flag}),
+            remedies=sorted({r.remedy for v in refused for r in v.reasons if r.remedy}),
+            returning=returning,
+            pinned=[p.key for p in going if p.pinned],
+            conditions_missing=bool(unset),
+            requests=requests,
+            responders=sorted({name for p in going for name in p.responders}),
+            jobs=list(judged.jobs),
+            last=[len(group) for group in groups(going, step.params.evict_last)[1:]],
+        )
 
     def decide(self, facts: Facts, step: Step[DrainParams], previous: Previous) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
         # Problems that somebody can fix at any time only block the start: a run that has started waits.
         begun = step.params.cordon in previous
-        refused = {**facts["refused"], **({} if begun else facts["waits"])}
+        refused = {**facts.refused, **({} if begun else facts.waits)}
         # Pods that finish before the drain need no flag, and no PDB blocks them.
-        ending = () if begun else facts.get("jobs", ())
+        ending = () if begun else facts.jobs
         if refused := {key: reasons for key, reasons in refused.items() if key not in ending}:
             return _refusal(step.node, refused, facts)
-        if stay := facts.get("stay"):
+        if facts.stay:
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
-            return _refusal(
-                step.node,
-                stay,
-                {"flags": (), "remedies": [f"to evict these pods without replacing them first, use {flag}"]},
-            )
-        back = returned(facts["returning"], previous.get(step.id))
-        left = len(facts["evict"]) + len(facts["waits"]) + len(facts["refused"]) - len(back)
-        lacks = [f"without {what}: {why}" for what, why in facts["without"].items()]
+            remedy = f"to evict these pods without replacing them first, use {flag}"
+            return _refusal(step.node, facts.stay, self.Facts(remedies=[remedy]))
+        back = returned(facts.returning, recorded(previous, step.id, self.Facts))
+        left = len(facts.evict) + len(facts.waits) + len(facts.refused) - len(back)
+        lacks = [f"without {what}: {why}" for what, why in facts.without.items()]
         what = "; ".join(
             [
                 f"{count(left, 'pod')} to evict",
-                *(_last(step.params.evict_last, facts["last"]) if left and "last" in facts else ()),
-                *(_asking(facts["responders"]) if left and "requests" in facts else ()),
+                *(_last(step.params.evict_last, facts.last) if left and facts.last else ()),
+                *(_asking(facts.responders) if left and facts.requests is not None else ()),
                 *_moving(facts),
                 *_returning(facts, back),
                 *lacks,
-                *facts["notes"],
+                *facts.notes,
             ]
         )
-        if not facts["unschedulable"]:
+        if not facts.unschedulable:
             return Blocked(
                 f"{step.node} is not cordoned, so evicted pods could return to it",
                 f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}",
                 until=step.params.cordon,
                 then=what,
             )
-        unfinished = left or facts.get("conditions_missing") or facts.get("requests")
+        unfinished = left or facts.conditions_missing or facts.requests
         return Needed(what, again=True) if unfinished else Done(what)
 
     def apply(self, writer: KubeWriter, step: Step[DrainParams], facts: Facts, run: StepContext) -> None:
-        for what, why in facts["without"].items():
+        for what, why in facts.without.items():
             run.emit("drain.degraded", level="warning", what=what, why=why)
         reports = step.params.node_conditions
         with self._conditions.around_drain(writer, step.node, run) if reports else nullcontext():
             for turn, selector in enumerate(("", *step.params.evict_last)):
                 judged = judge_pods(writer, step.node, step.params, run.clock.wall())
                 going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
-                back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.before)
+                back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
                 pods, *later = groups((p for p in going if p.uid not in back), step.params.evict_last)[turn:]
                 if not pods:
                     continue
                 if selector:
                     run.emit("drain.group", selector=selector, pods=len(pods))
                 try:
-                    self._evict(writer, step, run, replace(judged, by_requests="requests" in facts), pods)
+                    self._evict(writer, step, run, replace(judged, by_requests=facts.requests is not None), pods)
                 except (GoalNotReached, Refused) as err:
                     if spared := [pod.key for group in later for pod in group]:
                         err.add_note(f"not evicted yet because of --evict-last: {names(spared)}")
                     raise
-            if "requests" in facts:
+            if facts.requests is not None:
                 withdraw(writer, step.node, run)
 
     def _evict(
@@ -202,7 +213,7 @@ class Drain:
             self._warned.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
         try:
-            with self._make_workers(step.params.parallel) as workers:
+            with self.tools.make_workers(step.params.parallel) as workers:
                 NodeDrain(writer, step, run, workers, judged, pods, handlings, self._shared).run()
         except (GoalNotReached, Refused):  # the other pods have still been evicted
             report_outcome(writer, surveyed.facts, pods, run)
@@ -210,14 +221,14 @@ class Drain:
         report_outcome(writer, surveyed.facts, pods, run)
 
 
-def returned(returning: Mapping[str, str], before: Facts | None) -> Mapping[str, str]:
+def returned(returning: Mapping[str, str], before: Drain.Facts | None) -> Mapping[str, str]:
     """Return those pods that ignore the cordon and were created after the drain began: they are not evicted again.
 
     Args:
         returning: UID -> key of the pods on the node that ignore its cordon.
         before: The facts before the drain first evicted a pod; None if it has not begun.
     """
-    known = returning if before is None else before.get("returning", {})
+    known = returning if before is None else before.returning
     return {uid: key for uid, key in returning.items() if uid not in known}
 
 
@@ -243,32 +254,32 @@ def _asking(responders: list[str]) -> list[str]:
     return ["using EvictionRequests" + (f" (responders: {names(responders)})" if responders else "")]
 
 
-def _moving(facts: Facts) -> list[str]:
+def _moving(facts: Drain.Facts) -> list[str]:
     """Describe the pods that move first, and the workloads that have downtime because theirs cannot."""
     parts = []
-    if moves := facts.get("moves", 0):
-        parts.append("replacements start first" + ("" if moves == len(facts["evict"]) else f" for {moves} of them"))
-    for name, why in sorted(facts.get("down", {}).items()):
+    if moves := facts.moves:
+        parts.append("replacements start first" + ("" if moves == len(facts.evict) else f" for {moves} of them"))
+    for name, why in sorted(facts.down.items()):
         parts.append(f"{name} is down until its new pod is Ready: {why}")
     return parts
 
 
-def _returning(facts: Facts, back: Mapping[str, str]) -> list[str]:
+def _returning(facts: Drain.Facts, back: Mapping[str, str]) -> list[str]:
     """Describe the pods that ignore the cordon: those that may return to the node, and those that have."""
     found: dict[str, list[str]] = defaultdict(list)
-    for uid, key in facts["returning"].items():
+    for uid, key in facts.returning.items():
         what = "back on this node" if uid in back else "may return to this node"
-        why = "of spec.nodeName" if key in facts.get("pinned", ()) else "of a toleration for the cordon"
+        why = "of spec.nodeName" if key in facts.pinned else "of a toleration for the cordon"
         found[f"{what}, because {why}"].append(key)
     return [f"{text}: {names(keys)}" for text, keys in sorted(found.items())]
 
 
-def _refusal(node: str, refused: dict[str, list[str]], facts: Facts) -> Blocked:
+def _refusal(node: str, refused: dict[str, list[str]], facts: Drain.Facts) -> Blocked:
     """List the pods that block the drain of `node`, with all reasons, and what each flag would do to them."""
     lines = [f"cannot drain {node}: {count(len(refused), 'pod')} {'blocks' if len(refused) == 1 else 'block'} it"]
     lines += [f"  {key}: {'; '.join(reasons)}" for key, reasons in sorted(refused.items())]
-    flags = tuple(flag for flag in _EFFECTS if flag in facts["flags"])
-    hints = list(facts["remedies"])
+    flags = tuple(flag for flag in _EFFECTS if flag in facts.flags)
+    hints = list(facts.remedies)
     if set(flags) - {DAEMON_SET.flag}:
         hints.append(f"to keep the pods and only stop new ones: {suggest.orchestrator('cordon', node)}")
     hints += [f"{flag} {_EFFECTS[flag]}" for flag in flags]

@@ -6,17 +6,18 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Facts, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import Blocked, Step, StepFacts
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.components import static_pod_steps as static_pods
 from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, unhealthy_members
 from orchestrator.maintenance.etcd.quorum import ask_members
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 
 #: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.
 ETCDCTL = script(__file__, "run_etcdctl.sh")
@@ -24,26 +25,42 @@ ETCDCTL = script(__file__, "run_etcdctl.sh")
 _RETRY_LATER = ("unhealthy cluster", "not enough started members", "in sync with leader", "too many requests")
 
 
-class MemberListStep:
-    """A step that changes the list of members. The other members are asked, one after another."""
+class MemberListFacts(StepFacts, frozen=True, kw_only=True):
+    """What the other members say about the member of a node. IDs are in hex."""
 
-    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        speaker, facts = ask_members(reader, step.params.others)
-        p = step.params
-        own = members_of_node(facts.members, p.member, p.peers)
-        new = next((m for m in own if f"{m.id:x}" not in p.old), None)
-        status = facts.answered.get(new.id) if new else None
-        front = max((s.raft_index for s in facts.statuses), default=0)
-        unhealthy = unhealthy_members(facts, [f"{m.id:x}" for m in own])
-        return {
-            "speaker": speaker,
-            "old": [f"{m.id:x}" for m in facts.members if f"{m.id:x}" in p.old],
-            "new": f"{new.id:x}" if new else "",
-            "votes": bool(new and not new.learner),
-            "behind": front - status.raft_applied if status else None,
-            "lacking": list(unhealthy),
-            "cluster": initial_cluster(facts.members, p.member, p.peers),
-        }
+    speaker: str = ""  # the node whose member responded; "" if none did
+    old: list[str] = []  # the IDs of the node's old members that are still listed
+    new: str = ""  # the ID of its new member
+    votes: bool = False  # the new member is not a learner
+    behind: int | None = None  # by how many entries it lags; None if it does not respond
+    lacking: list[str] = []  # the other members that are not healthy
+    cluster: str = ""  # all members, as for `--initial-cluster`
+
+
+def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
+    """Ask the other members, one after another."""
+    params = step.params
+    speaker, etcd = ask_members(reader, params.others)
+    own = members_of_node(etcd.members, params.member, params.peers)
+    new = next((member for member in own if f"{member.id:x}" not in params.old), None)
+    status = etcd.answered.get(new.id) if new else None
+    front = max((each.raft_index for each in etcd.statuses), default=0)
+    return MemberListFacts(
+        speaker=speaker,
+        old=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old],
+        new=f"{new.id:x}" if new else "",
+        votes=bool(new and not new.learner),
+        behind=front - status.raft_applied if status else None,
+        lacking=list(unhealthy_members(etcd, [f"{member.id:x}" for member in own])),
+        cluster=initial_cluster(etcd.members, params.member, params.peers),
+    )
+
+
+class MemberListStep(Converge):
+    """A step that changes the list of members."""
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
+        return read_member_list(reader, step)
 
 
 class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
@@ -57,9 +74,9 @@ class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
     old: tuple[str, ...] = ()  # the hex IDs of the members that are listed for this node
 
 
-def without_quorum(facts: Facts) -> Blocked | None:
+def without_quorum(facts: MemberListFacts) -> Blocked | None:
     """Return Blocked if none of the other members can list the members."""
-    if facts["speaker"]:
+    if facts.speaker:
         return None
     return Blocked(
         "cannot list the etcd members: quorum is lost",
@@ -68,11 +85,13 @@ def without_quorum(facts: Facts) -> Blocked | None:
     )
 
 
-def change_members(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *words: str) -> None:
+def change_members(
+    writer: ClusterWriter, step: Step[Any], facts: MemberListFacts, run: StepContext, *words: str
+) -> None:
     """Run `etcdctl member` on another member's host. A change that etcd accepts only later is tried again."""
     run.guard()
-    host = writer.host(facts["speaker"])
-    done = host.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", *words], timeout_s=60.0)
+    host = writer.host(facts.speaker)
+    done = host.run(invocation(ETCDCTL, timeout="20s", arguments=["member", *words]), timeout_s=60.0)
     error = done.stderr.decode(errors="replace")
     if done.rc and any(text in error for text in _RETRY_LATER):
         run.emit("etcd.waiting", why=error.strip()[-256:])
@@ -82,8 +101,7 @@ def change_members(writer: ClusterWriter, step: Step[Any], facts: Facts, run: St
             done,
             remedy=f"check `{suggest.orchestrator('etcd status')}` and etcd's log on {host.name}, then resume",
         )
-    for name in (step.node, *step.params.others):
-        writer.host(name)
+    drop_cached_facts(writer, step.node, *step.params.others)
 
 
 def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:

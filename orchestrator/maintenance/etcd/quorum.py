@@ -9,9 +9,9 @@ from typing import Any
 from orchestrator import suggest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Facts, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import Step
 from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.maintenance.etcd.embedded import read_embedded, why_not_stop
 from orchestrator.maintenance.etcd.hosts import parse_host
@@ -80,7 +80,7 @@ def read_external_members(site: ClusterReader, node: str) -> EtcdFacts:
     return parse_etcd(site.ask(node, ETCD_ELSEWHERE))
 
 
-def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], trace: str, run: StepContext) -> None:
     """Wait until etcd on the step's node can restart without losing quorum.
 
     An earlier health check verified this, but since then the node was drained or the run was stopped. The check is
@@ -88,7 +88,7 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], facts: Facts
     where the plan announces API downtime.
     """
     planes = step.params.control_planes
-    if step.node not in planes or len(planes) < 3 or facts["trace"] == "running":
+    if step.node not in planes or len(planes) < 3 or trace == "running":
         return
     if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, planes), QUORUM_WAIT_S):
         raise Refused(

@@ -1,4 +1,5 @@
 # $1 etcdctl's timeout, such as 5s; $2 … its arguments
+# Parameters: timeout arguments...
 set -u; umask 077
 . ./maintenance/etcd/member.sh
 patience=$1; shift

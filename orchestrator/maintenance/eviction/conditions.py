@@ -15,7 +15,7 @@ from orchestrator.errors import ApiError, ApiForbidden, OrchestratorError
 from orchestrator.kube.model import Node, NodeCondition
 
 if TYPE_CHECKING:
-    from orchestrator.engine.runner import StepContext
+    from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeWriter
 
 IN_PROGRESS, DRAINED = "DrainInProgress", "Drained"

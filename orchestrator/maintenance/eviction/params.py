@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import fields
 from enum import StrEnum
 
-from orchestrator.engine.plan import Params
+from orchestrator.engine.plan import StepParams
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.eviction.filters import Rules
 
@@ -24,7 +24,7 @@ class MoveFirst(StrEnum):
     ALWAYS = "always"  # or the node is not drained
 
 
-class DrainParams(Params, frozen=True):
+class DrainParams(StepParams, frozen=True):
     """The flags of `orchestrator drain`, by their names."""
 
     ACTION = "node.drain"

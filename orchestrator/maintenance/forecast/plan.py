@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from orchestrator.engine.plan import Params, Plan, Wave
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.engine.plan import Plan, StepParams, Wave
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.forecast.facts import NodeStage
 
@@ -21,13 +21,13 @@ def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
 
 
 def _stage(wave: Wave, *, replaces: bool) -> NodeStage:
-    def nodes(kind: type[Params] | str) -> tuple[str, ...]:
+    def nodes(kind: type[StepParams] | str) -> tuple[str, ...]:
         action = kind if isinstance(kind, str) else kind.ACTION
         return tuple(lane.node for lane in wave.lanes if any(step.action == action for step in lane.steps))
 
     removed = nodes(_REMOVE)
     return NodeStage(
-        removed if replaces else (), nodes(CordonParams), nodes(DrainParams), nodes(RestoreCordonStateParams), removed
+        removed if replaces else (), nodes(Cordon.Params), nodes(DrainParams), nodes(RestoreCordonState.Params), removed
     )
 
 

@@ -15,11 +15,12 @@ import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
+import msgspec
+
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_connections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Facts
 from orchestrator.errors import ApiError, HostError
 from orchestrator.kube.maintenance import NO_TUNNEL
 from orchestrator.kube.model import Pod
@@ -39,24 +40,36 @@ KUBELET_PORT = "10250"
 # ---- the kubelet ----------------------------------------------------------------------------------------------------
 
 
-def read_kubelet(reader: ClusterReader, node: str) -> Facts:
-    """Read whether the API server reaches the node's kubelet; if not, whether it reaches another one.
+class KubeletReach(msgspec.Struct, frozen=True):
+    """Whether the API server reaches a node's kubelet."""
 
-    `failure` is the error, "" without one, and None if the API server may not be asked. `others`: another kubelet is
-    reached.
-    """
+    failure: str | None = None  # the error; "" without one, and None if the API server may not be asked
+    others: bool = False  # after a failure: it reaches another kubelet
+
+
+class PodReach(msgspec.Struct, frozen=True):
+    """Which workloads respond to connections from hosts. The mappings have each workload's error, or ""."""
+
+    asker: str = ""  # a control plane node other than the node itself
+    here: dict[str, str] = {}  # pods on the node, asked from `asker`
+    elsewhere: dict[str, str] = {}  # pods on other nodes, asked from the node
+    answering: list[str] = []  # workloads elsewhere that respond to `asker`; only read if nothing else responds
+
+
+def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
+    """Read whether the API server reaches the node's kubelet; if not, whether it reaches another one."""
     try:
         failure = reader.kubelet_failure(node)
         others = failure and any(not reader.kubelet_failure(other) for other in islice(_other_nodes(reader, node), 1))
     except ApiError as err:  # no permission, or a proxy in front of the API server that does not know the path
-        return {"failure": str(err) if err.retryable else None, "others": err.retryable}
-    return {"failure": failure, "others": bool(others)}
+        return KubeletReach(str(err) if err.retryable else None, others=err.retryable)
+    return KubeletReach(failure, others=bool(others))
 
 
-def kubelet_problems(node: str, facts: Facts, before: Facts | None) -> Iterator[str]:
+def kubelet_problems(node: str, facts: KubeletReach, before: KubeletReach | None) -> Iterator[str]:
     """Yield why the API server does not reach the kubelet, unless it did not when the run began, or reaches none."""
-    failure = facts.get("failure")
-    if failure and (facts["others"] if before is None else before["failure"] == ""):
+    failure = facts.failure
+    if failure and (facts.others if before is None else before.failure == ""):
         if NO_TUNNEL in failure:
             why = failure[failure.index(NO_TUNNEL) :]
             yield f"{node} has no tunnel to the API server: check that its agent can reach all servers ({why})"
@@ -76,12 +89,8 @@ class PodConnections:
         self._silent: set[str] = set()  # hosts that could not be asked
         self._mutex = threading.Lock()
 
-    def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> Facts:
-        """Read whether pods of the node answer another host, and whether pods elsewhere answer the node's host.
-
-        `asker` is the other host, a control plane node. `here` and `elsewhere` have each workload's error, or "".
-        `answering` has applications elsewhere that answer the other host, read only if nothing else answers.
-        """
+    def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> PodReach:
+        """Read whether pods of the node answer another host, and whether pods elsewhere answer the node's host."""
         with self._mutex:
             asker = next((name for name in control_planes if name != node and name not in self._silent), "")
         here = _endpoints(reader.pods_on(node).pods)
@@ -92,12 +101,8 @@ class PodConnections:
             return self.read(reader, node, control_planes)
         silent = any(found and all(found.values()) for found in answers.values())
         answering = self._connect(reader, asker, comparable) if silent else {}
-        return {
-            "asker": asker,
-            "here": answers[asker],
-            "elsewhere": answers[node],
-            "answering": [application for application, error in answering.items() if not error],
-        }
+        responding = [workload for workload, error in answering.items() if not error]
+        return PodReach(asker, here=answers[asker], elsewhere=answers[node], answering=responding)
 
     def _connect(self, reader: ClusterReader, host: str, pods: Endpoints) -> dict[str, str]:
         """Return application -> "" if a connection from the host succeeds, else an error. Unknown ones are left out."""
@@ -118,16 +123,14 @@ class PodConnections:
         return found
 
 
-def pod_problems(node: str, facts: Facts, before: Facts | None) -> Iterator[str]:
+def pod_problems(node: str, facts: PodReach, before: PodReach | None) -> Iterator[str]:
     """Yield each direction in which no pod responds, although at least one workload is known to respond."""
-    before = before or {"here": {}, "elsewhere": {}}
-    for place, text in (
-        ("here", f"pods on {node} are unreachable from {facts['asker']}: check the firewall and routes"),
-        ("elsewhere", f"pods on other nodes are unreachable from {node}: check its routes"),
-    ):
-        errors = facts[place]
-        usual = {**dict.fromkeys(facts["answering"], ""), **before[place]}
-        known = [application for application in errors if usual.get(application) == ""]
+    before = before or PodReach()
+    inbound = f"pods on {node} are unreachable from {facts.asker}: check the firewall and routes"
+    outbound = f"pods on other nodes are unreachable from {node}: check its routes"
+    for errors, earlier, text in ((facts.here, before.here, inbound), (facts.elsewhere, before.elsewhere, outbound)):
+        usual = {**dict.fromkeys(facts.answering, ""), **earlier}
+        known = [workload for workload in errors if usual.get(workload) == ""]
         if known and all(errors.values()):
             yield f"{text} ({known[0]}: {errors[known[0]]})"
 

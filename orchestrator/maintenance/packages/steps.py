@@ -6,15 +6,27 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts import packages, queries
 from orchestrator.cluster.facts.host import HostFacts, parse_host
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId, JobStatus
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import Completed, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+    recorded,
+)
 from orchestrator.errors import CommandTimedOut, CommandVanished, FactUnreadable
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.packages.sources import FILES, SOURCES, ProgramSource
+from orchestrator.shell import invocation
 
 REPOSITORY_TIMEOUT_S = 120.0
 
@@ -37,36 +49,55 @@ def host_facts(reader: ClusterReader, node: str) -> HostFacts:
     return parse_host(node, reader.ask(node, queries.LOOK))
 
 
-def package_state(host: HostFacts, names: tuple[str, ...]) -> dict[str, Any]:
-    """Return versions, holds and unfinished work of packages, as JSON values."""
-    installed = {name: host.packages[name] for name in names if name in host.packages}
-    return {
-        "installed": {name: str(p.version and replace(p.version, vendor="")) for name, p in installed.items()},
-        # Dependencies, too: the installation may change them.
-        "held": sorted(
-            name for name, p in host.packages.items() if p.held and name in (*installed, *packages.DEPENDENCIES)
-        ),
-        "whole": all(p.whole for p in installed.values()) and len(installed) == len(names),
-        "unfinished": host.unfinished,
-        "source": host.source,
-        "sources": [source.path for source in host.sources if source.used],
-    }
+class PackageFacts(StepFacts, frozen=True, kw_only=True):
+    """The state of some packages on a host, and of the step's command that installs them."""
+
+    installed: dict[str, str] = {}  # package -> its version
+    held: list[str] = []  # including dependencies, because the installation may change them
+    whole: bool = False  # all of them are completely installed
+    unfinished: bool = False  # the package manager was interrupted
+    source: str = "apt"  # the name of the `ProgramSource`
+    sources: list[str] = []  # the files that configure the repository
+    trace: str = "absent"  # the `JobStatus.state` of the command
+    fetched: bool = False  # the command succeeded
 
 
-def source_of(facts: Facts) -> ProgramSource:
-    """Return where a host's binaries come from, according to its `package_state`."""
-    return SOURCES[facts["source"]]
+def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
+    """Read the state of the step's packages."""
+    host, job = host_facts(reader, step.node), job_status(reader, step)
+    installed = {name: host.packages[name] for name in step.params.packages if name in host.packages}
+    related = (*installed, *packages.DEPENDENCIES)
+    return PackageFacts(
+        installed={name: str(p.version and replace(p.version, vendor="")) for name, p in installed.items()},
+        held=sorted(name for name, p in host.packages.items() if p.held and name in related),
+        whole=all(p.whole for p in installed.values()) and len(installed) == len(step.params.packages),
+        unfinished=bool(host.unfinished),
+        source=host.source,
+        sources=[source.path for source in host.sources if source.used],
+        trace=job.state,
+        fetched=job.succeeded,
+    )
 
 
-def package_problem(facts: Facts, names: tuple[str, ...], version: Version, held_before: list[str]) -> str:
+def held_before(facts: PackageFacts, step: Step[Any], previous: Previous) -> list[str]:
+    """Return the packages that were held before the run first applied the step."""
+    return (recorded(previous, step.id, PackageFacts) or facts).held
+
+
+def source_of(facts: PackageFacts | SetPackageRepository.Facts) -> ProgramSource:
+    """Return where a host's binaries come from."""
+    return SOURCES[facts.source]
+
+
+def package_problem(facts: PackageFacts, names: tuple[str, ...], version: Version, held: list[str]) -> str:
     """Return why packages are not installed as they should be; "" when they are."""
-    installed = {name: facts["installed"].get(name, "not installed") for name in names}
+    installed = {name: facts.installed.get(name, "not installed") for name in names}
     wrong = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
     if wrong:
         return f"{', '.join(wrong)} → {version}"
-    if not facts["whole"]:
+    if not facts.whole:
         return "partly installed"
-    lost = sorted(set(held_before) - set(facts["held"]))
+    lost = sorted(set(held) - set(facts.held))
     return f"no longer held: {', '.join(lost)}" if lost else ""
 
 
@@ -96,75 +127,76 @@ def run_job(
     )
 
 
-class PackagesParams(Params, frozen=True):
+class PackagesParams(StepParams, frozen=True):
     """Packages, and the version that they get."""
 
     version: str
     packages: tuple[str, ...]
 
 
-class PrefetchParams(PackagesParams, frozen=True):
-    """`images`: also pull the control plane images."""
-
-    ACTION = "packages.prefetch"
-
-    images: bool
-
-
-class PrefetchPackages:
+class PrefetchPackages(Converge):
     """Download packages, and the control plane images, while the node is in service."""
 
-    params = PrefetchParams
+    name = "packages.prefetch"
+    label = "download packages and images"
 
-    def probe(self, reader: ClusterReader, step: Step[PrefetchParams]) -> Facts:
-        state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
-        return {**state, "fetched": job_status(reader, step).succeeded}
+    class Params(PackagesParams, frozen=True):
+        """`images`: also pull the control plane images."""
 
-    def decide(self, facts: Facts, step: Step[PrefetchParams], previous: Previous) -> Decision:
+        images: bool
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> PackageFacts:
+        return package_state(reader, step)
+
+    def decide(self, facts: PackageFacts, step: Step[Params], previous: Previous) -> Decision:
         version = target_version(step)
         if not package_problem(facts, tuple(step.params.packages), version, []):
             return Done(f"{version} is installed")
-        if facts["fetched"]:
+        if facts.fetched:
             return Done("downloaded")
         if source_of(facts) is FILES:
             return Needed(f"pull any missing {version} images")
-        if not facts["sources"]:
+        if not facts.sources:
             return _no_repository(step.node)
         return Needed(f"download the {version} packages{' and images' if step.params.images else ''}")
 
-    def apply(self, writer: ClusterWriter, step: Step[PrefetchParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: PackageFacts, run: StepContext) -> None:
         """Download. Nothing is installed, and the host's repositories stay as they are."""
         version = target_version(step)
         run.guard()
         images = "yes" if step.params.images else "no"
         prefetch = source_of(facts).script("prefetch")
-        argv = ["sh", "-c", prefetch, "sh", minor(version), str(version), images, *_with_versions(step)]
+        argv = invocation(
+            prefetch, minor=minor(version), version=str(version), images=images, packages=_with_versions(step)
+        )
         remedy = f"check that {step.node} can reach its package repository and registry"
         check_result(writer.host(step.node), run_job(writer, step, argv, run), remedy=remedy)
 
 
-class RepositoryParams(Params, frozen=True):
-    """A minor version, such as `1.37`."""
-
-    ACTION = "packages.repository"
-
-    minor: str
-
-
-class SetPackageRepository:
+class SetPackageRepository(Converge):
     """Switch to the repository of a minor version. The old file stays as `FILE.v1.36.bak`; apt and dnf ignore it."""
 
-    params = RepositoryParams
+    name = "packages.repository"
+    label = "switch package repository"
 
-    def probe(self, reader: ClusterReader, step: Step[RepositoryParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """A minor version, such as `1.37`."""
+
+        minor: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        source: str = "apt"  # the name of the `ProgramSource`
+        sources: dict[str, list[str]] = {}  # file -> the minor versions that it refers to
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = host_facts(reader, step.node)
-        return {"source": host.source, "sources": {s.path: list(s.minors) for s in host.sources if s.used}}
+        return self.Facts(source=host.source, sources={s.path: list(s.minors) for s in host.sources if s.used})
 
-    def decide(self, facts: Facts, step: Step[RepositoryParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the files refer only to this minor version, or none: then one repository has all of them."""
-        if not facts["sources"]:
+        if not facts.sources:
             return _no_repository(step.node)
-        minors = {name for names in facts["sources"].values() for name in names}
+        minors = {name for names in facts.sources.values() for name in names}
         others = sorted(minors - {step.params.minor})
         if not others:
             return Done(
@@ -172,59 +204,61 @@ class SetPackageRepository:
             )
         return Needed(f"switch from {', '.join(others)} to {step.params.minor}")
 
-    def apply(self, writer: ClusterWriter, step: Step[RepositoryParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Change the source files on the host: they may contain credentials, which must not leave it."""
         run.guard()
-        host = writer.host(step.node)
-        argv = ["sh", "-c", source_of(facts).script("repository"), "sh", step.params.minor]
-        done = host.run(argv, timeout_s=REPOSITORY_TIMEOUT_S, repeatable=True)
-        check_result(host, done, remedy=f"check {source_of(facts).checks} on {step.node}, then resume")
-        writer.host(step.node)  # drops cached facts
+        source = source_of(facts)
+        argv = invocation(source.script("repository"), minor=step.params.minor)
+        remedy = f"check {source.checks} on {step.node}, then resume"
+        run_command(writer, step.node, argv, timeout_s=REPOSITORY_TIMEOUT_S, remedy=remedy)
 
 
-class InstallParams(PackagesParams, frozen=True):
-    """What is installed."""
-
-    ACTION = "packages.install"
-
-
-class InstallPackages:
+class InstallPackages(Converge):
     """Install packages of a version. Held packages are held again."""
 
-    params = InstallParams
+    name = "packages.install"
+    label = "install kubeadm"
 
-    def probe(self, reader: ClusterReader, step: Step[InstallParams]) -> Facts:
-        state = package_state(host_facts(reader, step.node), tuple(step.params.packages))
-        return {**state, "trace": job_status(reader, step).state}
+    class Params(PackagesParams, frozen=True):
+        """What is installed."""
 
-    def decide(self, facts: Facts, step: Step[InstallParams], previous: Previous) -> Decision:
-        version, before = target_version(step), previous.get(step.id, facts)
-        problem = package_problem(facts, tuple(step.params.packages), version, before["held"])
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> PackageFacts:
+        return package_state(reader, step)
+
+    def decide(self, facts: PackageFacts, step: Step[Params], previous: Previous) -> Decision:
+        version = target_version(step)
+        problem = package_problem(facts, tuple(step.params.packages), version, held_before(facts, step, previous))
         return Needed(problem) if problem else Done(f"{version} is installed")
 
-    def apply(self, writer: ClusterWriter, step: Step[InstallParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: PackageFacts, run: StepContext) -> None:
         run.guard()
         install(writer, step, facts, run)
 
 
 def install(
-    writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, *, command: str = "", remedy: str = ""
+    writer: ClusterWriter,
+    step: Step[Any],
+    facts: PackageFacts,
+    run: StepContext,
+    *,
+    command: str = "",
+    remedy: str = "",
 ) -> None:
     """Install the step's packages by `command`, a script of `ProgramSource.install`."""
-    held = " ".join(run.before.get("held", facts["held"]))
+    held = " ".join(run.first_facts(facts).held)
     command = command or source_of(facts).script("install")
-    argv = ["sh", "-c", command, "sh", held, " ".join(facts["sources"]), *_with_versions(step)]
-    done = run_installation(writer, step, argv, facts, run)
+    argv = invocation(command, held=held, sources=" ".join(facts.sources), packages=_with_versions(step))
+    done = run_installation(writer, step, argv, facts.trace, run)
     remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
     check_result(writer.host(step.node), done, remedy=remedy)
 
 
 def run_installation(
-    writer: ClusterWriter, step: Step[Any], argv: Sequence[str], facts: Facts, run: StepContext
+    writer: ClusterWriter, step: Step[Any], argv: Sequence[str], trace: str, run: StepContext
 ) -> Completed:
-    """Run the step's command, which installs packages. `facts["trace"]` is the state of an earlier attempt."""
+    """Run the step's command, which installs packages. `trace` is the state of an earlier attempt."""
     try:  # a command that succeeded is repeated, since the packages are not as they should be
-        return run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
+        return run_job(writer, step, argv, run, restart=trace == "ended")
     except (CommandTimedOut, CommandVanished) as err:
         err.remedy = f"check that {step.node} is up, then resume the run"
         raise

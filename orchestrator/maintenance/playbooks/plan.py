@@ -6,12 +6,12 @@ from collections.abc import Mapping
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous
 from orchestrator.maintenance.playbooks.file import Playbook
-from orchestrator.maintenance.playbooks.steps import CommandParams, ShellParams, UndoCommandParams
+from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, UndoCommand
 
 KIND = "play"
 
 
-def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str, title: str) -> Plan:
+def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name: str, title: str) -> Plan:
     """Plan one step after another. `commands` maps the number of a step, from 1, to its command."""
     build = PlanBuilder(plan=name)
     for number, task in enumerate(playbook.tasks, start=1):
@@ -19,7 +19,9 @@ def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str
         place = f"step {number} ({task.name.replace('/', '_')})"
         if task.shell:
             variables = dict(playbook.variables)
-            build.add(place, ShellParams(name=task.name, when=task.when, variables=variables, script=task.shell), None)
+            build.add(
+                place, RunShell.Params(name=task.name, when=task.when, variables=variables, script=task.shell), None
+            )
         else:
             build.add(place, commands[number], None)
     return build.plan(KIND, title)
@@ -28,8 +30,8 @@ def play(playbook: Playbook, commands: Mapping[int, CommandParams], *, name: str
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo the command that was running."""
     build = PlanBuilder(of_run=run)
-    begun = [step for step in plan.steps_of(CommandParams) if step.id in previous]
+    begun = [step for step in plan.steps_of(PlayCommand.Params) if step.id in previous]
     if begun:
-        params = UndoCommandParams(plan=begun[-1].params.plan, step=begun[-1].id)
+        params = UndoCommand.Params(plan=begun[-1].params.plan, step=begun[-1].id)
         build.add(begun[-1].node, params, None)
     return build.plan("release", f"release {run}")

@@ -12,8 +12,17 @@ from orchestrator import suggest
 from orchestrator.child_process import SHELL_LINES, ChildProcess, own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine import runs
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, RunOnce, StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import CommandFailed, Interrupted, Paused
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.reports.saved import save
@@ -25,7 +34,7 @@ _POLL_S = 0.2
 ON_END = "ORCHESTRATOR_ON_END"
 
 
-class TaskParams(Params, frozen=True):
+class TaskParams(StepParams, frozen=True):
     """A step of a playbook."""
 
     CONFIRMED = True
@@ -36,133 +45,139 @@ class TaskParams(Params, frozen=True):
     variables: dict[str, str]  # those of the playbook, for the environment
 
 
-class CommandParams(TaskParams, frozen=True):
-    """A command of this program, as it would be typed, without the program's name."""
-
-    ACTION = "playbook.command"
-
-    words: tuple[str, ...]
-    connection: tuple[str, ...] = ()  # the flags that lead any command to the same cluster
-    asks: bool = False  # it would ask for confirmation
-    can_be_quiet: bool = False  # it has `--quiet`
-
-    def line(self, *flags: str) -> list[str]:
-        """Return the command line with more flags, which go before the arguments."""
-        at = self.words.index("--") if "--" in self.words else len(self.words)
-        return [*self.words[:at], *self.connection, *flags, *self.words[at:]]
-
-    def unattended(self, *, quiet: bool) -> list[str]:
-        """Return the command line without a question: the playbook was confirmed as a whole."""
-        flags = {"--yes": self.asks, "--quiet": quiet and self.can_be_quiet}
-        return self.line(*(flag for flag, given in flags.items() if given))
-
-
-class ShellParams(TaskParams, frozen=True):
-    """A shell script for this machine."""
-
-    ACTION = "playbook.shell"
-
-    script: str
-
-
-class _Task:
+class _Task(RunOnce):
     """What both kinds of steps have in common: a program that runs on this machine.
 
     With `quiet`, the program's output is only shown if it fails.
     """
 
-    def __init__(self, *, quiet: bool = False) -> None:
-        self._quiet = quiet
-        self._finished: set[str] = set()
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        finished: bool = False  # the command's own run has finished
+        open: str = ""  # the ID of that run, if it can be resumed
 
     def decide(self, facts: Facts, step: Step[TaskParams], previous: Previous) -> Decision:
         """Done when the program succeeded, or when it is for failures only."""
         if step.params.when == "failed":
             return Done("nothing failed")
-        if step.id in self._finished or facts["finished"]:
+        if facts.finished:
             return Done("finished")
         return Needed(step.params.name)
 
     def _run_here(self, argv: Sequence[str], step: Step[Any], run: StepContext, what: str) -> None:
         """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on."""
         own = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
-        reads_report = isinstance(step.params, ShellParams)
+        reads_report = isinstance(step.params, RunShell.Params)
         env = {**environment(step.params.variables, "ok", run=run.run, reads_report=reads_report), **own}
-        with program_output(quiet=self._quiet) as output:
+        with program_output(quiet=self.tools.quiet) as output:
             check_exit(_wait(argv, env, run, output), what, run)
-        self._finished.add(step.id)
+
+    def result(self, facts: Facts, step: Step[Any]) -> str:
+        return "finished"
 
 
 class PlayCommand(_Task):
     """Run a command of this program. Its own run is resumed if it stopped."""
 
-    params = CommandParams
+    name = "playbook.command"
+    label = "run"
+    doing = "running"
 
-    def probe(self, reader: ClusterReader, step: Step[CommandParams]) -> Facts:
+    class Params(TaskParams, frozen=True):
+        """A command of this program, as it would be typed, without the program's name."""
+
+        words: tuple[str, ...]
+        connection: tuple[str, ...] = ()  # the flags that lead any command to the same cluster
+        asks: bool = False  # it would ask for confirmation
+        can_be_quiet: bool = False  # it has `--quiet`
+
+        def line(self, *flags: str) -> list[str]:
+            """Return the command line with more flags, which go before the arguments."""
+            at = self.words.index("--") if "--" in self.words else len(self.words)
+            return [*self.words[:at], *self.connection, *flags, *self.words[at:]]
+
+        def unattended(self, *, quiet: bool) -> list[str]:
+            """Return the command line without a question: the playbook was confirmed as a whole."""
+            flags = {"--yes": self.asks, "--quiet": quiet and self.can_be_quiet}
+            return self.line(*(flag for flag, given in flags.items() if given))
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> _Task.Facts:
         """Read whether the command has a run, and how that ended."""
         child = run_of(step.params.plan, step.id)
-        return {"finished": bool(child and child.state == "finished"), "open": child.id if child and child.open else ""}
+        return self.Facts(
+            finished=bool(child and child.state == "finished"), open=child.id if child and child.open else ""
+        )
 
-    def apply(self, writer: ClusterWriter, step: Step[CommandParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: _Task.Facts, run: StepContext) -> None:
         run.guard()
-        words = step.params.unattended(quiet=self._quiet)
-        if facts["open"]:
+        words = step.params.unattended(quiet=self.tools.quiet)
+        if facts.open:
             # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
             cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
-            words = ["resume", facts["open"], *cluster, *(["--quiet"] if self._quiet else [])]
+            words = ["resume", facts.open, *cluster, *(["--quiet"] if self.tools.quiet else [])]
         self._run_here(own_command(*words), step, run, step.params.name)
 
 
 class RunShell(_Task):
     """Run a shell script on this machine. After a crash in the middle of it, it runs again."""
 
-    params = ShellParams
+    name = "playbook.shell"
+    label = "run"
+    doing = "running"
 
-    def probe(self, reader: ClusterReader, step: Step[ShellParams]) -> Facts:
+    class Params(TaskParams, frozen=True):
+        """A shell script for this machine."""
+
+        script: str
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> _Task.Facts:
         """Read nothing: only the script knows what it changes."""
-        return {"finished": False}
+        return self.Facts(finished=False)
 
-    def apply(self, writer: ClusterWriter, step: Step[ShellParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: _Task.Facts, run: StepContext) -> None:
         run.guard()
         self._run_here([*SHELL_LINES, step.params.script], step, run, step.params.name)
 
 
-class UndoCommandParams(Params, frozen=True):
-    """The step of a playbook whose command is undone."""
-
-    ACTION = "playbook.release"
-    ON_NODE = False
-
-    step: str
-
-
-class UndoCommand:
+class UndoCommand(Converge):
     """Undo what the run of a step changed, if that run is unfinished."""
 
-    params = UndoCommandParams
+    name = "playbook.release"
+    label = "undo"
+    doing = "undoing"
 
-    def probe(self, reader: ClusterReader, step: Step[UndoCommandParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """The step of a playbook whose command is undone."""
+
+        ON_NODE = False
+
+        step: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        open: str  # the ID of the command's unfinished run, or ""
+        stays: bool = False  # that run cannot be undone
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         child = run_of(step.params.plan, step.params.step)
         if child is None or not child.open:
-            return {"open": ""}
-        return {"open": child.id, "stays": would_stay_open(child.id)}
+            return self.Facts(open="")
+        return self.Facts(open=child.id, stays=would_stay_open(child.id))
 
-    def decide(self, facts: Facts, step: Step[UndoCommandParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when no run is open."""
-        if facts.get("stays"):
+        if facts.stays:
             resume = suggest.orchestrator("resume", step.params.of_run)
-            abandon = suggest.orchestrator("undo", facts["open"], "--abandon")
+            abandon = suggest.orchestrator("undo", facts.open, "--abandon")
             return Blocked(
-                f"the changes of run {facts['open']} cannot be reverted; nothing was undone",
+                f"the changes of run {facts.open} cannot be reverted; nothing was undone",
                 f"to continue: {resume}\nto give up, run `{abandon}`, then undo the playbook again",
             )
-        return Needed(f"undo {facts['open']}") if facts["open"] else Done("no command was running")
+        return Needed(f"undo {facts.open}") if facts.open else Done("no command was running")
 
-    def apply(self, writer: ClusterWriter, step: Step[UndoCommandParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        argv = own_command("undo", facts["open"], "--yes", "--abandon")  # even if somebody has undone it by hand
+        argv = own_command("undo", facts.open, "--yes", "--abandon")  # even if somebody has undone it by hand
         code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
-        check_exit(code, f"undoing {facts['open']}", run)
+        check_exit(code, f"undoing {facts.open}", run)
 
 
 def run_of(plan: str, step: str) -> runs.RunSummary | None:

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.maintenance.drain.plan import empty_node
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
-from orchestrator.maintenance.health.baseline import BaselineParams
-from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.health.steps import HealthGate, NoteBaseline
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
 
 if TYPE_CHECKING:
@@ -52,9 +51,9 @@ class MaintenanceSteps:
     options: MaintenanceOptions
     reason: str  # for the cordons
 
-    def baseline(self, node: str) -> Step[BaselineParams]:
+    def baseline(self, node: str) -> Step[NoteBaseline.Params]:
         """Record how healthy the cluster is: this node's later health checks do not require more."""
-        return self.build.step(node, BaselineParams(control_planes=self.control_planes), PATCH_S)
+        return self.build.step(node, NoteBaseline.Params(control_planes=self.control_planes), PATCH_S)
 
     def out_of_service(self, node: str, work: Callable[[Step[DrainParams]], Iterable[Step[Any]]]) -> list[Step[Any]]:
         """Cordon and drain the node, do the work, and uncordon the node if this run cordoned it.
@@ -62,14 +61,14 @@ class MaintenanceSteps:
         `work` gets the drain's step. Its last step should check the node's health.
         """
         owner = self.options.owner
-        cordon = self.build.step(node, CordonParams(owner=owner, reason=self.reason, takes_out=True), PATCH_S)
+        cordon = self.build.step(node, Cordon.Params(owner=owner, reason=self.reason, takes_out=True), PATCH_S)
         *jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
-        uncordon = RestoreCordonStateParams(cordon=cordon.id, owner=owner)
+        uncordon = RestoreCordonState.Params(cordon=cordon.id, owner=owner)
         return [cordon, *jobs, drain, *work(drain), self.build.step(node, uncordon, PATCH_S)]
 
     def gate(
         self, node: str, name: str, *checks: str, version: str = "", lasting: bool = False, **more: Any
-    ) -> Step[GateParams]:
+    ) -> Step[HealthGate.Params]:
         """Wait until the cluster is healthy. Without a `version`, components may have any.
 
         With `lasting`, every API server must respond for some time without interruption. A Ready node may still be
@@ -77,12 +76,12 @@ class MaintenanceSteps:
         """
         checks += ("kubelet",) if "node" in checks else ()
         checks += ("pods",) if {"node", "owners"} & {*checks} else ()
-        params = GateParams(
+        params = HealthGate.Params(
             checks=checks,
             version=version,
             control_planes=self.control_planes,
             lasts_s=self.options.lasts_s if lasting else 0.0,
-            noted=self.build.latest(node, BaselineParams),
+            noted=self.build.latest(node, NoteBaseline.Params),
             **more,
         )
         return self.build.step(node, params, self.options.gate_s, f":{name}")

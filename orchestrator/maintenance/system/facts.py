@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.packages import DEPENDENCIES, KUBERNETES, parse_installed
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.sections import Sections, define, sections
+from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
 from orchestrator.shell import script
 from orchestrator.text import size
@@ -195,24 +196,35 @@ def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
             )
 
 
-def parse_installed_updates(answer: str, updates: Sequence[str]) -> dict[str, list[str]]:
-    """Parse the answer of `INSTALLED` for updates such as `curl=8.1`, as JSON values.
+class UpdateFacts(StepFacts, frozen=True, kw_only=True):
+    """How far some updates are installed on a host."""
 
-    `missing` are the packages that do not have their version yet, or are half installed. New packages count as
-    installed automatically, because they are only dependencies. dnf tracks that by itself.
+    missing: list[str] = []  # the packages that do not have their version yet, or are half installed
+    held: list[str] = []
+    auto: list[str] = []  # marked as automatically installed
+    services: list[str] = []  # the services that use old files
+    versions: list[str] = []  # `NAME=VERSION` of the installed packages
+    trace: str = "absent"  # the `JobStatus.state` of the step's command
+    fetched: bool = False  # that command succeeded
+
+
+def parse_installed_updates(answer: str, updates: Sequence[str]) -> UpdateFacts:
+    """Parse the answer of `INSTALLED` for updates such as `curl=8.1`.
+
+    New packages count as installed automatically, because they are only dependencies. dnf tracks that by itself.
     """
     parts = sections(answer)
     names = [update.partition("=")[0] for update in updates]
     packages = parse_installed(parts.text("packages"))
     reached = parts.text("reached").split()
     automatic = {*parts.text("auto").split(), *(set(names) - set(packages))} if "auto" in parts else set()
-    return {
-        "missing": [name for name in names if name not in reached or not packages[name].whole],
-        "held": [name for name in names if name in packages and packages[name].held],
-        "auto": [name for name in names if name in automatic],
-        "services": parts.text("services").split(),
-        "versions": [f"{name}={packages[name].revision}" for name in names if name in packages],
-    }
+    return UpdateFacts(
+        missing=[name for name in names if name not in reached or not packages[name].whole],
+        held=[name for name in names if name in packages and packages[name].held],
+        auto=[name for name in names if name in automatic],
+        services=parts.text("services").split(),
+        versions=[f"{name}={packages[name].revision}" for name in names if name in packages],
+    )
 
 
 def no_longer_offered(output: str) -> list[str]:

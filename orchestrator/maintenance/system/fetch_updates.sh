@@ -1,6 +1,7 @@
 # $1 … packages with versions
 # Every package is listed, so apt has nothing to resolve, and a dpkg lock or an interrupted installation does not matter.
 . ./maintenance/system/os_family.sh; . ./maintenance/system/dnf_changes.sh; . ./maintenance/packages/apt/update.sh
+# Parameters: updates...
 set -u
 umask 022
 if [ "$family" = dnf ]; then upgrade_with_dnf --refresh --downloadonly "$@"; exit; fi

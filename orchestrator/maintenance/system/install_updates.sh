@@ -1,5 +1,6 @@
 # $1 packages to hold afterwards; $2 packages that stay marked as installed automatically; $3 packages that require
 # a reboot; $4 … packages with versions
+# Parameters: held auto in_use updates...
 set -u
 held=$1 auto=$2; export IN_USE="$3"; shift 3
 . ./maintenance/system/os_family.sh; . ./maintenance/system/dnf_changes.sh; . ./at_exit.sh; . ./maintenance/packages/apt/update.sh; . ./maintenance/packages/apt/changes.sh

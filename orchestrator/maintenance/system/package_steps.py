@@ -7,10 +7,12 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+import msgspec
+
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepParams, recorded
 from orchestrator.errors import CommandFailed
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.packages.steps import job_status, run_installation, run_job
@@ -19,6 +21,7 @@ from orchestrator.maintenance.system.facts import (
     INSTALLED,
     UPDATES,
     HostUpdates,
+    UpdateFacts,
     UpdateSelection,
     ask_for,
     explain,
@@ -27,7 +30,7 @@ from orchestrator.maintenance.system.facts import (
     parse_installed_updates,
     parse_updates,
 )
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
 FETCH = script(__file__, "fetch_updates.sh")
@@ -44,139 +47,146 @@ def read_updates(reader: ClusterReader, node: str, selection: UpdateSelection) -
     return parse_updates(node, reader.ask(node, UPDATES, *ask_for(selection)))
 
 
-class UpdatesParams(Params, frozen=True):
+class UpdatesParams(StepParams, frozen=True):
     """Packages and their target versions."""
 
     updates: tuple[str, ...]  # such as `curl=7.88.1-10+deb12u5`
 
 
-class FetchParams(UpdatesParams, frozen=True):
-    """The packages to download."""
-
-    ACTION = "system.fetch"
-
-
-class FetchUpdates:
+class FetchUpdates(Converge):
     """Download packages while the node is in service."""
 
-    params = FetchParams
+    name = "system.fetch"
+    label = "download updates"
 
-    def probe(self, reader: ClusterReader, step: Step[FetchParams]) -> Facts:
-        status = job_status(reader, step)
-        return {**_state(reader, step), "fetched": status.succeeded, "trace": status.state}
+    class Params(UpdatesParams, frozen=True):
+        """The packages to download."""
 
-    def decide(self, facts: Facts, step: Step[FetchParams], previous: Previous) -> Decision:
-        if not facts["missing"]:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
+        return _state(reader, step)
+
+    def decide(self, facts: UpdateFacts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.missing:
             return Done("already installed")
-        return Done("downloaded") if facts["fetched"] else Needed(f"to download: {names(facts['missing'], _NAMED)}")
+        return Done("downloaded") if facts.fetched else Needed(f"to download: {names(facts.missing, _NAMED)}")
 
-    def apply(self, writer: ClusterWriter, step: Step[FetchParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         if _waited_for_earlier(writer, step, facts, run, "an earlier download is still running"):
             facts = self.probe(writer, step)
             if isinstance(self.decide(facts, step, {}), Done):
                 return
         run.guard()
-        done = run_job(writer, step, ["sh", "-c", FETCH, "sh", *_missing(step, facts)], run)
+        done = run_job(writer, step, invocation(FETCH, updates=_missing(step, facts)), run)
         _check(step, done, f"check that {step.node} can reach its package repositories and has free disk space")
 
 
-class InstallUpdatesParams(UpdatesParams, frozen=True):
-    """The packages to install. `control_planes` is set if they restart the runtime, the kubelet or the network."""
-
-    ACTION = "system.install"
-
-
-class InstallUpdates:
+class InstallUpdates(Converge):
     """Install packages, keeping holds and modified configuration files."""
 
-    params = InstallUpdatesParams
+    name = "system.install"
+    label = "install updates"
 
-    def __init__(self, shell: str = INSTALL) -> None:
+    class Params(UpdatesParams, frozen=True):
+        """The packages to install. `control_planes` is set if they restart the runtime, the kubelet or the network."""
+
+    def __init__(self, tools: Tools | None = None, shell: str = INSTALL) -> None:
+        super().__init__(tools)
         self._shell = shell
 
-    def probe(self, reader: ClusterReader, step: Step[InstallUpdatesParams]) -> Facts:
-        return {**_state(reader, step), "trace": job_status(reader, step).state}
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
+        return _state(reader, step)
 
-    def decide(self, facts: Facts, step: Step[InstallUpdatesParams], previous: Previous) -> Decision:
+    def decide(self, facts: UpdateFacts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the packages have these versions or newer ones, and are held and marked as before."""
-        if facts["trace"] == "running":
+        if facts.trace == "running":
             return Needed(STILL_INSTALLING)
-        if facts["missing"]:
-            return Needed(f"to install: {names(facts['missing'], _NAMED)}")
-        before = previous.get(step.id, facts)
-        for mark, problem in (("held", "no longer held"), ("auto", "no longer marked as automatically installed")):
-            if lost := sorted(set(before[mark]) - set(facts[mark])):
-                return Needed(f"{problem}: {names(lost, _NAMED)}")
-        if not facts["services"] or needs_reboot(update.partition("=")[0] for update in step.params.updates):
+        if facts.missing:
+            return Needed(f"to install: {names(facts.missing, _NAMED)}")
+        before = recorded(previous, step.id, UpdateFacts) or facts
+        if lost := sorted(set(before.held) - set(facts.held)):
+            return Needed(f"no longer held: {names(lost, _NAMED)}")
+        if lost := sorted(set(before.auto) - set(facts.auto)):
+            return Needed(f"no longer marked as automatically installed: {names(lost, _NAMED)}")
+        if not facts.services or needs_reboot(update.partition("=")[0] for update in step.params.updates):
             return Done("installed")
-        return Done(f"installed; these services use old files until they restart: {names(facts['services'], _NAMED)}")
+        return Done(f"installed; these services use old files until they restart: {names(facts.services, _NAMED)}")
 
-    def apply(self, writer: ClusterWriter, step: Step[InstallUpdatesParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         """Install only what is missing, so that no package is downgraded."""
-        before = run.before or facts
+        before = run.first_facts(facts)
         if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
-            if isinstance(self.decide(facts, step, {step.id: before}), Done):
+            if isinstance(self.decide(facts, step, {step.id: msgspec.to_builtins(before)}), Done):
                 return
-        in_use = needs_reboot(facts["missing"])
-        marks = (" ".join(words) for words in (before["held"], before["auto"], in_use))
-        argv = ["sh", "-c", self._shell, "sh", *marks, *_missing(step, facts)]
-        wait_for_quorum_without(writer, step, facts, run)
+        in_use = needs_reboot(facts.missing)
+        argv = invocation(
+            self._shell,
+            held=" ".join(before.held),
+            auto=" ".join(before.auto),
+            in_use=" ".join(in_use),
+            updates=_missing(step, facts),
+        )
+        wait_for_quorum_without(writer, step, facts.trace, run)
         run.guard()
-        done = run_installation(writer, step, argv, facts, run)
+        done = run_installation(writer, step, argv, facts.trace, run)
         _check(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
 
 
-class UpdateMachineParams(Params, frozen=True, kw_only=True):
-    """Which updates a new machine gets. There are no versions, because it may not exist at planning time."""
-
-    ACTION = "system.update"
-
-    packages: tuple[str, ...]  # as in `UpdateSelection`
-    exclude: tuple[str, ...] = ()
-
-
-class UpdateMachine:
+class UpdateMachine(Converge):
     """Install a machine's pending updates before it joins the cluster."""
 
-    params = UpdateMachineParams
+    name = "system.update"
+    label = "update the new machine"
 
-    def __init__(self) -> None:
-        self._install = InstallUpdates(FETCH_AND_INSTALL)
+    class Params(StepParams, frozen=True, kw_only=True):
+        """Which updates a new machine gets. There are no versions, because it may not exist at planning time."""
 
-    def probe(self, reader: ClusterReader, step: Step[UpdateMachineParams]) -> Facts:
+        packages: tuple[str, ...]  # as in `UpdateSelection`
+        exclude: tuple[str, ...] = ()
+
+    class Facts(UpdateFacts, frozen=True, kw_only=True):
+        updates: list[str] = []  # `NAME=VERSION` of what is left to install
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._install = InstallUpdates(tools, FETCH_AND_INSTALL)
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         found = read_updates(reader, step.node, UpdateSelection(step.params.packages, step.params.exclude))
         updates = [f"{update.name}={update.new}" for update in found.updates]
-        state = self._install.probe(reader, _installation(step, updates)) if updates else {}
-        return {**state, "updates": updates, "trace": job_status(reader, step).state}
+        if not updates:
+            return self.Facts(trace=job_status(reader, step).state)
+        return self.Facts(**msgspec.structs.asdict(_state(reader, _installation(step, updates))), updates=updates)
 
-    def decide(self, facts: Facts, step: Step[UpdateMachineParams], previous: Previous) -> Decision:
-        if facts["trace"] == "running":
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.trace == "running":
             return Needed(STILL_INSTALLING)
-        return Needed(f"to install: {names(facts['updates'], _NAMED)}") if facts["updates"] else Done("up to date")
+        return Needed(f"to install: {names(facts.updates, _NAMED)}") if facts.updates else Done("up to date")
 
-    def apply(self, writer: ClusterWriter, step: Step[UpdateMachineParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
-        if facts["updates"]:
-            install = _installation(step, facts["updates"])
+        if facts.updates:
+            install = _installation(step, facts.updates)
             self._install.apply(writer, install, self._install.probe(writer, install), run)
 
 
-def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdatesParams]:
-    return replace(step, params=InstallUpdatesParams(plan=step.params.plan, updates=tuple(updates)))
+def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdates.Params]:
+    return replace(step, params=InstallUpdates.Params(plan=step.params.plan, updates=tuple(updates)))
 
 
-def _state(reader: ClusterReader, step: Step[Any]) -> Facts:
-    return parse_installed_updates(reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates)
+def _state(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
+    facts = parse_installed_updates(reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates)
+    job = job_status(reader, step)
+    return msgspec.structs.replace(facts, trace=job.state, fetched=job.succeeded)
 
 
-def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext, why: str) -> bool:
+def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: UpdateFacts, run: StepContext, why: str) -> bool:
     """Wait for the step's command if it outlived its run. Return whether it did.
 
     The command cannot be reattached: its arguments are the packages that were missing then, and fewer may be now.
     """
-    if facts["trace"] != "running":
+    if facts.trace != "running":
         return False
     poll_until_clear(
         run, lambda: why if job_status(writer, step).state == "running" else "", step.timeout_s or math.inf
@@ -184,8 +194,8 @@ def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: Facts, ru
     return True
 
 
-def _missing(step: Step[Any], facts: Facts) -> list[str]:
-    return [update for update in step.params.updates if update.partition("=")[0] in facts["missing"]]
+def _missing(step: Step[Any], facts: UpdateFacts) -> list[str]:
+    return [update for update in step.params.updates if update.partition("=")[0] in facts.missing]
 
 
 def _check(step: Step[Any], done: Completed, remedy: str) -> None:

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from orchestrator.engine.plan import PlanBuilder
-from orchestrator.maintenance.health.baseline import BaselineParams
-from orchestrator.maintenance.health.soak import SoakParams
+from orchestrator.maintenance.health.soak_steps import Soak
+from orchestrator.maintenance.health.steps import NoteBaseline
 from orchestrator.maintenance.machines.add.plan import place_of
 from orchestrator.maintenance.machines.replace.plan import replace_batch
-from orchestrator.maintenance.rolling.hooks import TidyParams
 from orchestrator.maintenance.rolling.plan import GATE_S, PATCH_S, MaintenanceSteps
+from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.maintenance.system.options import RebootPolicy
-from orchestrator.maintenance.system.package_steps import FetchParams, InstallUpdatesParams, UpdateMachineParams
+from orchestrator.maintenance.system.package_steps import FetchUpdates, InstallUpdates, UpdateMachine
 from orchestrator.maintenance.system.readiness import TRANSIENT
-from orchestrator.maintenance.system.reboot_steps import CheckRebootParams, RebootParams
+from orchestrator.maintenance.system.reboot_steps import CheckReboot, Reboot
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -134,7 +134,7 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
             nodes = (_node(steps, host, last) for host in group)
             steps.build.wave(*nodes, *(install_in_service(steps, host) for host in following))
     if updated := [host.name for host in hosts if host.updates and (host.control_plane or not new)]:
-        steps.build.wave(*([steps.build.step(node, TidyParams(), PATCH_S)] for node in updated))
+        steps.build.wave(*([steps.build.step(node, TidyHost.Params(), PATCH_S)] for node in updated))
 
 
 def _next(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
@@ -152,7 +152,7 @@ def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[A
     if host.disturbed:
         yield from _out_of_service(steps, host, last)
         return
-    if check := steps.build.latest(node, CheckRebootParams):
+    if check := steps.build.latest(node, CheckReboot.Params):
         for step in _out_of_service(steps, host, last):
             yield replace(step, params=msgspec.structs.replace(step.params, only_if=check))
     # A node that rebooted has already passed its health checks.
@@ -176,7 +176,7 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[
 def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Download the updates of a host."""
     if host.updates:
-        yield steps.build.step(host.name, FetchParams(updates=host.updates), FETCH_S)
+        yield steps.build.step(host.name, FetchUpdates.Params(updates=host.updates), FETCH_S)
 
 
 def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
@@ -188,20 +188,20 @@ def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step
 def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
     node, build = host.name, steps.build
-    if host.updates and not build.latest(node, InstallUpdatesParams):
+    if host.updates and not build.latest(node, InstallUpdates.Params):
         control_planes = steps.control_planes if host.restarts else ()
-        yield build.step(node, InstallUpdatesParams(updates=host.updates, control_planes=control_planes), INSTALL_S)
-    if host.reboot is None and not build.latest(node, CheckRebootParams):
-        yield build.step(node, CheckRebootParams(), PATCH_S)
+        yield build.step(node, InstallUpdates.Params(updates=host.updates, control_planes=control_planes), INSTALL_S)
+    if host.reboot is None and not build.latest(node, CheckReboot.Params):
+        yield build.step(node, CheckReboot.Params(), PATCH_S)
 
 
 def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Reboot a host, if it has to."""
     if host.reboot is not False:
-        params = RebootParams(
+        params = Reboot.Params(
             control_planes=steps.control_planes,
             accept=tuple(name for name in steps.options.accept if name in TRANSIENT),
-            only_if=steps.build.latest(host.name, CheckRebootParams),
+            only_if=steps.build.latest(host.name, CheckReboot.Params),
         )
         yield steps.build.step(host.name, params, steps.options.reboot_timeout_s)
 
@@ -209,24 +209,24 @@ def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
 def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
     """Update a machine before it joins, and reboot it if it then needs that."""
     build, place, selection = steps.build, place_of(machine), new.selection
-    params = UpdateMachineParams(packages=selection.packages, exclude=selection.exclude, **place)
+    params = UpdateMachine.Params(packages=selection.packages, exclude=selection.exclude, **place)
     yield build.step(machine.name, params, FETCH_S + INSTALL_S)
     if new.reboots:
-        check = build.step(machine.name, CheckRebootParams(**place), PATCH_S)
+        check = build.step(machine.name, CheckReboot.Params(**place), PATCH_S)
         yield check
         yield build.step(
-            machine.name, RebootParams(bare=True, only_if=check.id, **place), steps.options.reboot_timeout_s
+            machine.name, Reboot.Params(bare=True, only_if=check.id, **place), steps.options.reboot_timeout_s
         )
 
 
-def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[SoakParams]:
+def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[Soak.Params]:
     """Wait until the cluster has been healthy for this time, with `node`, which may have replaced `old`."""
-    params = SoakParams(
+    params = Soak.Params(
         checks=(*steps.node_checks(node), "owners", "budgets"),
         version="",
         control_planes=steps.control_planes,
         lasts_s=0.0,
-        noted=steps.build.latest(old, BaselineParams),
+        noted=steps.build.latest(old, NoteBaseline.Params),
         soak_s=soak_s,
     )
     return steps.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer

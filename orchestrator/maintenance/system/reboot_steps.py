@@ -8,17 +8,27 @@ from datetime import UTC, datetime
 from typing import Any
 
 from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+    recorded,
+)
 from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
-from orchestrator.maintenance.health.health_gate import MOST_PROBLEMS, LeaseAge, node_problem
+from orchestrator.maintenance.health.leases import LeaseAge, node_problem
+from orchestrator.maintenance.health.steps import MOST_PROBLEMS
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.maintenance.system.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
 from orchestrator.shell import script
@@ -37,55 +47,59 @@ _SCRIPT = script(__file__, "reboot.sh")
 REBOOT_COMMAND = ("systemd-run", "--collect", "sh", "-c", f"sleep 0.5\n{_SCRIPT}".replace("$", "$$"))
 
 
-class CheckRebootParams(Params, frozen=True):
-    """The check needs no parameters besides the node."""
-
-    ACTION = "system.check"
-
-
-class CheckReboot:
+class CheckReboot(RunOnce):
     """Record whether the host needs a reboot now. Later steps of the node may depend on it (`only_if`)."""
 
-    params = CheckRebootParams
+    name = "system.check"
+    label = "check if a reboot is needed"
 
-    def __init__(self) -> None:
-        self._recorded: set[str] = set()
+    class Params(StepParams, frozen=True):
+        """The check needs no parameters besides the node."""
 
-    def probe(self, reader: ClusterReader, step: Step[CheckRebootParams]) -> Facts:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        needed: bool  # later steps with `only_if` or `unless` depend on this
+        packages: list[str]  # the packages that need the reboot
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Query the host. An unknown result counts as no reboot needed."""
         answer = parse_reboot(reader.ask(step.node, REBOOT))
-        return {"needed": answer.required is True, "packages": list(answer.packages)}
+        return self.Facts(needed=answer.required is True, packages=list(answer.packages))
 
-    def decide(self, facts: Facts, step: Step[CheckRebootParams], previous: Previous) -> Decision:
-        if step.id not in self._recorded:
-            return Needed("check whether the host needs a reboot")
-        return Done("a reboot is needed" if previous[step.id]["needed"] else "no reboot is needed")
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("check whether the host needs a reboot")
 
-    def apply(self, writer: ClusterWriter, step: Step[CheckRebootParams], facts: Facts, run: StepContext) -> None:
-        """Change nothing: the journal records the probe's facts."""
-        self._recorded.add(step.id)
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Change nothing: the journal has the facts of the probe."""
 
-
-class RebootParams(Params, frozen=True):
-    """How to reboot a host."""
-
-    ACTION = "system.reboot"
-
-    bare: bool = False  # the host has not joined the cluster yet
-    accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
+    def result(self, facts: Facts, step: Step[Any]) -> str:
+        return "a reboot is needed" if facts.needed else "no reboot is needed"
 
 
-class Reboot:
+class Reboot(Converge):
     """Reboot a host, and wait until the node is Ready again."""
 
-    params = RebootParams
+    name = "system.reboot"
+    label = "reboot"
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._leases = LeaseAge(clock)
+    class Params(StepParams, frozen=True):
+        """How to reboot a host."""
+
+        bare: bool = False  # the host has not joined the cluster yet
+        accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        boot: str = ""  # the boot ID
+        units: dict[str, str] = {}  # unit -> its state
+        away: str = ""  # why the host is unreachable
+        problem: str = ""  # why the node is not Ready since this boot
+        pods: dict[str, list[str]] = {}  # pod -> the IDs of its containers
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._leases = LeaseAge(self.clock)
         self._seen: dict[str, float] = {}  # node -> when its host last responded
 
-    def probe(self, reader: ClusterReader, step: Step[RebootParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the boot ID, the running units and the node's status. `away` is why the host is unreachable."""
         try:
             parts = sections(reader.ask(step.node, BOOT))
@@ -96,12 +110,12 @@ class Reboot:
             away = f"is unreachable: {err}"
             if last:
                 away = f"has been unreachable since {datetime.fromtimestamp(last, UTC):%H:%M:%S} UTC: {err}"
-            return {"boot": "", "units": {}, "away": away, "problem": "", "pods": {}}
-        self._seen[step.node] = self._clock.wall()
+            return self.Facts(boot="", units={}, away=away, problem="", pods={})
+        self._seen[step.node] = self.clock.wall()
         units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
         boot = parts.text("boot")
         problem, pods = ("", {}) if step.params.bare else self._ask_api(reader, step, boot)
-        return {"boot": boot, "units": units, "away": "", "problem": problem, "pods": pods}
+        return self.Facts(boot=boot, units=units, away="", problem=problem, pods=pods)
 
     def _ask_api(self, reader: ClusterReader, step: Step[Any], boot: str) -> tuple[str, dict[str, list[str]]]:
         """Return why the API server does not see the node Ready in this boot, or "", and pod -> running containers."""
@@ -115,51 +129,50 @@ class Reboot:
                 raise
             return f"the API server is unreachable: {err}", {}
 
-    def decide(self, facts: Facts, step: Step[RebootParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the host has a new boot ID, and everything that ran before is running again."""
-        before = previous.get(step.id)
+        before = recorded(previous, step.id, self.Facts)
         if before is None:
-            if facts["away"]:
-                return Blocked(f"{step.node} {facts['away']}", str(suggest.orchestrator("hosts check", step.node)))
+            if facts.away:
+                return Blocked(f"{step.node} {facts.away}", str(suggest.orchestrator("hosts check", step.node)))
             return Needed("reboot the host")
-        if facts["away"]:
-            return Needed(f"{step.node} {facts['away']}")
-        if facts["boot"] == before["boot"]:
+        if facts.away:
+            return Needed(f"{step.node} {facts.away}")
+        if facts.boot == before.boot:
             return Needed("the host has not shut down yet")
-        down = [f"{unit} is {facts['units'].get(unit, 'inactive')}" for unit, state in before["units"].items()
-                if state == "active" and facts["units"].get(unit) != "active"]  # fmt: skip
+        down = [f"{unit} is {facts.units.get(unit, 'inactive')}" for unit, state in before.units.items()
+                if state == "active" and facts.units.get(unit) != "active"]  # fmt: skip
         # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
-        old = [pod for pod, containers in facts["pods"].items() if {*containers} & {*before["pods"].get(pod, ())}]
+        old = [pod for pod, containers in facts.pods.items() if {*containers} & {*before.pods.get(pod, ())}]
         waiting = [f"these pods have not restarted yet: {', '.join(old[:MOST_PROBLEMS])}"] if old else []
-        problems = [*down, *filter(None, [facts["problem"]]), *waiting]
+        problems = [*down, *filter(None, [facts.problem]), *waiting]
         if problems:
             return Needed(f"{step.node} booted, but {'; '.join(problems)}")
         return Done("booted" if step.params.bare else "booted and Ready")
 
-    def apply(self, writer: ClusterWriter, step: Step[RebootParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Reboot, unless an earlier attempt did, and wait for the node."""
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)
-        if facts["boot"] == run.before["boot"]:
+        if facts.boot == run.first_facts(facts).boot:
             self._reboot(writer, step, run)
 
         def waits_for() -> str:
-            writer.host(step.node)  # drops cached facts
+            drop_cached_facts(writer, step.node)
             decision = self.decide(self.probe(writer, step), step, {step.id: run.before})
             return "" if isinstance(decision, Done) else decision.why
 
         poll_until_clear(run, waits_for, step.timeout_s or math.inf)
 
-    def _reboot(self, writer: ClusterWriter, step: Step[RebootParams], run: StepContext) -> None:
+    def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         def busy() -> str:
             found = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
             return next((f.text for f in found if f.check in TRANSIENT and f.check not in step.params.accept), "")
 
         if why := poll_until_clear(run, busy, BUSY_WAIT_S):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
-        wait_for_quorum_without(writer, step, {"trace": ""}, run)
+        wait_for_quorum_without(writer, step, "", run)
         run.guard()
-        host = writer.host(step.node)
         command = (*REBOOT_COMMAND, "sh", "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
-            check_result(host, host.run(command, timeout_s=30.0))
+            run_command(writer, step.node, command, timeout_s=30.0, repeatable=False)

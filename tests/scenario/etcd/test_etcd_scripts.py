@@ -9,7 +9,7 @@ import pytest
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.steps import _DEFRAGMENT
-from orchestrator.maintenance.backups.take_snapshot import _SAVE
+from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.members import parse_etcd

@@ -12,7 +12,7 @@ from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.recognition import recognize
-from orchestrator.engine.plan import Lane, Params, Plan, Step, Wave
+from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.errors import ApiUnreachable, BadUsage, OtherMachine
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.operations import App
@@ -220,7 +220,7 @@ def test_a_resumed_run_recognizes_the_hosts_that_it_noted(server, cluster):
     cluster("another")
     app = App(ConnectionSettings(), Recorder())
     app.read_only.nodes()
-    step = Step("1/node-1/hold", "packages.hold", "node-1", Params(address="198.18.0.11"), 60.0)
+    step = Step("1/node-1/hold", "packages.hold", "node-1", StepParams(address="198.18.0.11"), 60.0)
     plan = Plan("release", "release run-1", (Wave((Lane("node-1", (step,)),)),))
 
     app.use_cluster_of_run(SimpleNamespace(run="run-2", meta={"server": app.session.server}, plan=plan))

@@ -10,7 +10,7 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.kube.model import CLUSTER_STOPPED
 from orchestrator.kube.session import connect
-from orchestrator.maintenance.components.static_pod_steps import StopParams
+from orchestrator.maintenance.components.static_pod_steps import StopStaticPods
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.server import ok
@@ -52,7 +52,7 @@ def test_ca_replacement_and_half_finished_stop_are_shown_with_their_commands(sta
 
 def test_journal_alone_never_suggests_to_resume_a_restore_and_a_later_restore_supersedes_it(status, tmp_path):
     build = PlanBuilder(plan=RUN)
-    stop, later = build.add("n1", StopParams(names=("etcd",)), 60.0), "restore-20270115-0200-1c2d"
+    stop, later = build.add("n1", StopStaticPods.Params(names=("etcd",)), 60.0), "restore-20270115-0200-1c2d"
     plan = build.plan("restore", "restore")
 
     with Api(nodes=[wire.node("n1")]) as api:
@@ -71,7 +71,7 @@ def test_journal_alone_never_suggests_to_resume_a_restore_and_a_later_restore_su
 @pytest.mark.parametrize(("end", "ours", "shown"), [("", True, True), ("released", True, False), ("", False, False)])
 def test_restore_that_was_interrupted_on_this_machine_is_shown(status, tmp_path, end, ours, shown):
     build = PlanBuilder(plan=RUN)
-    stop = build.add("n1", StopParams(names=("etcd",)), 60.0)
+    stop = build.add("n1", StopStaticPods.Params(names=("etcd",)), 60.0)
 
     with Api(nodes=[wire.node("n1")]) as api:
         server = connect(str(api.kubeconfig(tmp_path)), None).server if ours else "https://other:6443"

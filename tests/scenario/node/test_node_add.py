@@ -8,11 +8,10 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from orchestrator import registry
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.protocols import JobStatus
+from orchestrator.engine.actions import Actions, StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import BadUsage, CommandFailed, Refused
 from orchestrator.kube.model import NodeAddress, OwnerRef, Pod
 from orchestrator.maintenance.machines.add.command import AddOptions, prepare
@@ -45,7 +44,7 @@ class Run:
 
     def __init__(self, world, plan):
         self.world, self.plan, self.previous = world, plan, {}
-        self.actions = registry.actions(FakeClock())
+        self.actions = Actions(Tools(FakeClock()))
 
     def __call__(self):
         for step in self.plan.steps():

@@ -12,7 +12,7 @@ from orchestrator.engine.plan import Blocked, Done, Needed, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
 from orchestrator.maintenance.packages.sources import FILES
-from orchestrator.maintenance.packages.staging_steps import StageFiles, StageFilesParams
+from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes import hosts, scripts
 
 OLD, NEW, NEWER = "v1.36.3", "v1.37.2", "v1.38.1"
@@ -57,7 +57,7 @@ class PlainHost:
 
     def stage(self, *programs, images=()):
         """The decisions before and after the step."""
-        action, params = StageFiles(), StageFilesParams(programs=programs, images=images)
+        action, params = StageFiles(), StageFiles.Params(programs=programs, images=images)
         step = Step("0/n1/files.stage", "files.stage", "n1", params, 60.0)
         now = action.probe(self, step)
         action.apply(self, step, now, RUN)

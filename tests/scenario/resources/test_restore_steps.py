@@ -7,9 +7,9 @@ import pytest
 
 from orchestrator.commands.resources.restore.records import Entry, Owner, Records
 from orchestrator.commands.resources.restore.steps import RETRY_S, ApplyObjects, FinishRestore
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.plan import Blocked, Done
-from orchestrator.engine.runner import StepContext
 from orchestrator.kube.objects import ApiObjects
 from tests.fakes.resources import CONFIG_MAPS, WritableApi, item
 from tests.fakes.server import said

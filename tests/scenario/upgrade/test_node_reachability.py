@@ -6,8 +6,8 @@ import pytest
 
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import ApiNotFound
-from orchestrator.maintenance.health.baseline import KUBELETS_UNASKED
 from orchestrator.maintenance.health.reachability import MOST_APPLICATIONS, MOST_ENDPOINTS
+from orchestrator.maintenance.health.steps import KUBELETS_UNASKED
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import HOST_PATIENCE_S
 from tests.fakes.site_world import SiteWorld

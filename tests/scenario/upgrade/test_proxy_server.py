@@ -2,7 +2,7 @@
 
 import json
 
-from orchestrator.commands.upgrade.proxy_server import SET_PROXY_SERVER
+from orchestrator.commands.upgrade.proxy_steps import SET_PROXY_SERVER
 from tests.fakes.rootedhost import RootedHost
 from tests.scenario.upgrade.test_trial_runs import NEW, Operator
 

@@ -8,15 +8,15 @@ import pytest
 
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.commands.upgrade import command as upgrades
+from orchestrator.engine.actions import Actions, StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.engine.runner import StepContext, preview
+from orchestrator.engine.runner import preview
 from orchestrator.errors import ApiNotFound, CommandFailed, Refused
 from orchestrator.kube.versions import WorkerOrder
 from orchestrator.maintenance.machines.add.plan import AddRequest
 from orchestrator.maintenance.machines.replace.command import find_machines
 from orchestrator.maintenance.machines.replace.steps import CreateMachine, DestroyMachine
 from orchestrator.maintenance.rolling.machines import Machines
-from orchestrator.registry import actions
 from tests.fakes import hosts, steps
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import FakeSite
@@ -153,7 +153,7 @@ def test_a_dry_run_does_not_ask_machines_that_do_not_exist_yet(site):
     whole = prepared(site).plan
     joining = tuple(wave for wave in whole.waves if wave.lanes[0].node == "node-1-v1-37-2")
 
-    found = preview(replace(whole, waves=joining), site.reader(), actions(site.clock))
+    found = preview(replace(whole, waves=joining), site.reader(), Actions(Tools(site.clock)))
 
     decisions = {p.step.action: p.decision for p in found}
     assert decisions["machine.join"] == Needed(ANY)

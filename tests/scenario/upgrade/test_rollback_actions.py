@@ -7,9 +7,9 @@ import pytest
 from orchestrator.cluster.client import FRESH_S
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, Refused
 from tests.fakes.apt_scripts import DOWNGRADE
 from tests.fakes.mentions import Mentions

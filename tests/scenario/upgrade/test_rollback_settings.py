@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.cluster.facts.layout import LAYOUT
-from orchestrator.engine.plan import Params
+from orchestrator.engine.plan import StepParams
 from orchestrator.errors import Refused
 from orchestrator.kube.model import NodeAddress
 from orchestrator.maintenance.backups.decryption.facts import LIST_STORED
@@ -174,7 +174,7 @@ def test_rollback_and_its_undo_can_find_the_host_without_the_api(operator, node)
     release = plan_undo("run-2", run.plan, run.previous)
 
     for plan in (run.plan, release):
-        assert node.address in {step.read(Params).params.address for step in plan.steps()}
+        assert node.address in {step.read(StepParams).params.address for step in plan.steps()}
 
 
 def test_undo_is_refused_once_the_trial_has_ended(operator, node):

@@ -6,16 +6,18 @@ import pytest
 
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.protocols import JobStatus
-from orchestrator.commands.upgrade.services.steps import SwitchParams, SwitchService
+from orchestrator.commands.upgrade.services.steps import SwitchService
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Step
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, GoalNotReached, Refused
 from tests.fakes.services import section, service_answer
 from tests.fakes.time import FakeClock
 
 HOSTS = ("a", "b", "c")
-PARAMS = SwitchParams(component="etcd", unit="etcd.service", program="/bin/etcd", version="v3.6.5", members=HOSTS)
+PARAMS = SwitchService.Params(
+    component="etcd", unit="etcd.service", program="/bin/etcd", version="v3.6.5", members=HOSTS
+)
 STEP = Step("2/a/service.switch:etcd", "service.switch", "a", PARAMS, 900.0)
 
 

@@ -8,8 +8,8 @@ import pytest
 from orchestrator.commands.upgrade.options import HookCommand
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, CommandVanished, FactUnreadable, Paused, SnapshotInvalid
-from orchestrator.maintenance.backups.take_snapshot import read_record
-from orchestrator.maintenance.rolling.hooks import CLEAR
+from orchestrator.maintenance.backups.snapshot_steps import read_record
+from orchestrator.maintenance.rolling.steps import CLEAR
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld

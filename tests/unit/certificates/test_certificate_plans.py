@@ -4,20 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.commands.certificates.cluster_steps import AwaitHeartbeatsParams, RestartPodsParams
+from orchestrator.commands.certificates.cluster_steps import AwaitHeartbeats, RestartPods
 from orchestrator.commands.certificates.facts import CaKind, Phase
 from orchestrator.commands.certificates.plan import Rollout, phases_left, renew, replace_cas
-from orchestrator.commands.certificates.steps import (
-    FinishReplacementParams,
-    Renewal,
-    RestartReadersParams,
-    UpdateKubeconfigParams,
-)
+from orchestrator.commands.certificates.steps import FinishReplacement, Renewal, RestartReaders, UpdateKubeconfig
 
 SERVERS = {"cp-2": "b:6443", "cp-1": "a:6443"}
-OWN = UpdateKubeconfigParams(files=("config",), context="prod", fingerprint="f")
+OWN = UpdateKubeconfig.Params(files=("config",), context="prod", fingerprint="f")
 ROLLOUT = Rollout("plan", "cp-1", SERVERS, tuple(f"n{n}" for n in range(25)), "cp-1", kubeconfig=OWN)
-PODS = RestartPodsParams(restart=True)
+PODS = RestartPods.Params(restart=True)
 ALL = dict.fromkeys((*SERVERS, *ROLLOUT.workers), (Renewal("a.crt", "f", "ca.crt"),))
 
 
@@ -35,13 +30,13 @@ def test_control_plane_nodes_restart_one_after_another_and_then_the_workers_in_t
 
     assert restarts(plan)[:3] == [["cp-2"], ["cp-1"], ["n0", "n10", "n20"]]
     assert len(restarts(plan)) == 12
-    assert next(plan.steps_of(RestartReadersParams)).params.peers == (("cp-1", "a:6443"),)
+    assert next(plan.steps_of(RestartReaders.Params)).params.peers == (("cp-1", "a:6443"),)
 
 
 def test_a_renewal_leaves_the_leader_of_etcd_running():
     plan = renew(replace(ROLLOUT, leader="cp-1"), ALL)
 
-    assert [step.node for step in plan.steps_of(RestartReadersParams) if step.params.spare_etcd] == ["cp-1"]
+    assert [step.node for step in plan.steps_of(RestartReaders.Params) if step.params.spare_etcd] == ["cp-1"]
 
 
 def test_the_leader_of_etcd_changes_twice_in_a_replacement():
@@ -49,7 +44,7 @@ def test_the_leader_of_etcd_changes_twice_in_a_replacement():
 
     plan = replace_cas(rollout, tuple(CaKind), tuple(Phase), PODS, create=True)
 
-    stopped = [step.node for step in plan.steps_of(RestartReadersParams) if not step.params.spare_etcd]
+    stopped = [step.node for step in plan.steps_of(RestartReaders.Params) if not step.params.spare_etcd]
     assert stopped == ["a", "b", "c", "b", "c", "a"]
 
 
@@ -57,13 +52,13 @@ def test_without_an_api_nobody_waits_for_a_peer():
     plan = renew(replace(ROLLOUT, at_once=True), ALL)
 
     assert restarts(plan) == [list(SERVERS), list(ROLLOUT.workers)]
-    assert not any(step.params.peers for step in plan.steps_of(RestartReadersParams))
+    assert not any(step.params.peers for step in plan.steps_of(RestartReaders.Params))
 
 
 def test_a_renewal_of_workers_leaves_the_kubeconfig_alone_and_waits_for_those_that_can_be_ready():
     plan = renew(replace(ROLLOUT, unready=frozenset({"n1"})), {"n0": ALL["n0"], "n1": ALL["n1"], "n2": ()})
 
-    [gate] = plan.steps_of(AwaitHeartbeatsParams)
+    [gate] = plan.steps_of(AwaitHeartbeats.Params)
     assert actions(plan) == "write restart write restart gate host.tidy host.tidy"
     assert (gate.params.nodes, gate.params.leaders) == (("n0",), False)
     assert renew(ROLLOUT, {}).waves == ()
@@ -87,9 +82,9 @@ def test_a_replacement_continues_with_the_phase_that_began_last(began, at_once, 
 def test_the_operator_keeps_the_old_certificate_until_the_new_ca_is_trusted():
     plan = replace_cas(ROLLOUT, tuple(CaKind), tuple(Phase), PODS, create=True)
 
-    assert [step.params.fingerprint for step in plan.steps_of(UpdateKubeconfigParams)] == ["", "f", "f"]
+    assert [step.params.fingerprint for step in plan.steps_of(UpdateKubeconfig.Params)] == ["", "f", "f"]
     assert "publish begin begin tokens pods begin" in actions(plan)
-    assert [step.node for step in plan.steps_of(FinishReplacementParams)] == ["cp-2", "cp-1"]
+    assert [step.node for step in plan.steps_of(FinishReplacement.Params)] == ["cp-2", "cp-1"]
 
 
 def test_the_stage_stays_while_nodes_may_be_unknown():

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestrator.engine.plan import Lane, Params, Plan, Step, Wave
+from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.errors import FactUnreadable
 
 NAMES = st.text('abc-./é\n"', max_size=8)
@@ -109,7 +109,7 @@ def test_invalid_plan_is_an_error(text):
         Plan.from_json(text)
 
 
-class Cordon(Params, frozen=True):
+class Cordon(StepParams, frozen=True):
     ACTION = "node.cordon"
 
     force: bool = False
@@ -140,4 +140,4 @@ def test_a_step_that_this_version_cannot_read_is_named(stored, says):
     ],
 )
 def test_a_step_is_skipped_if_an_earlier_one_recorded_that_it_is_not_needed(condition, previous, skipped):
-    assert Params(**condition).skipped(previous) is skipped
+    assert StepParams(**condition).skipped(previous) is skipped

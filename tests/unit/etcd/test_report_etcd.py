@@ -11,6 +11,7 @@ from msgspec import structs
 from orchestrator.commands.etcd import output as etcd
 from orchestrator.commands.etcd.backup import output as backups
 from orchestrator.commands.etcd.drill import output as drills
+from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
@@ -24,7 +25,6 @@ from orchestrator.maintenance.storage.records import Drill, Part, Record
 from orchestrator.maintenance.storage.retention import RetentionResult
 from orchestrator.output.bodies import build
 from orchestrator.output.console import line_of, verb
-from orchestrator.registry import actions
 from tests.fakes.terminal import terminal
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
@@ -538,7 +538,7 @@ def test_each_etcd_event_is_one_line(name, fields, parts):
 
 
 def test_every_action_has_a_label():
-    known = actions(SystemClock())
+    known = Actions(Tools(SystemClock()))
 
     assert [name for name in known if verb(name) == name] == []
 

@@ -2,12 +2,12 @@
 
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.forecast import plan
 from orchestrator.maintenance.forecast.facts import NodeStage
-from orchestrator.maintenance.machines.add.steps import JoinParams
+from orchestrator.maintenance.machines.add.steps import JoinCluster
 from orchestrator.maintenance.machines.remove import plan as removals
-from orchestrator.maintenance.machines.remove.steps import DeleteNodeParams
+from orchestrator.maintenance.machines.remove.steps import DeleteNode
 from tests.fakes.world import FLAGS
 
 
@@ -28,13 +28,13 @@ def test_forecast_plays_the_stages_of_a_drain_and_of_a_removal():
 
 
 def test_a_node_that_returns_in_its_lane_is_back_before_the_next_wave():
-    reboots = plan_of(*((node, CordonParams, FLAGS, RestoreCordonStateParams) for node in "ab"))
+    reboots = plan_of(*((node, Cordon.Params, FLAGS, RestoreCordonState.Params) for node in "ab"))
 
     assert plan.stages_of(reboots) == plan.rebooted(["a"], 2, ["b"])
 
 
 def test_nodes_that_go_after_others_have_joined_are_replaced():
-    stages = plan.stages_of(plan_of(("new", JoinParams), ("old", CordonParams, FLAGS, DeleteNodeParams)))
+    stages = plan.stages_of(plan_of(("new", JoinCluster.Params), ("old", Cordon.Params, FLAGS, DeleteNode.Params)))
 
     assert stages == (NodeStage(replaced=("old",), cordoned=("old",), drained=("old",), removed=("old",)),)
 

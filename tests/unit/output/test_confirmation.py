@@ -7,13 +7,13 @@ from orchestrator.cli.perform import describe_plan
 from orchestrator.commands.resources.restore.plan import restore
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.features import run_kind
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon
 from tests.fakes.terminal import terminal
 
 
 def plan(kind, title, *nodes, **common):
     build = PlanBuilder(**common)
-    build.wave(*([build.step(node, CordonParams(owner="ann", reason=""), 60.0)] for node in nodes))
+    build.wave(*([build.step(node, Cordon.Params(owner="ann", reason=""), 60.0)] for node in nodes))
     return build.plan(kind, title)
 
 

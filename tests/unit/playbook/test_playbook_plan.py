@@ -2,9 +2,9 @@
 
 from orchestrator.maintenance.playbooks.file import Playbook, Task
 from orchestrator.maintenance.playbooks.plan import play, undo
-from orchestrator.maintenance.playbooks.steps import CommandParams, ShellParams, UndoCommandParams
+from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, UndoCommand
 
-COMMAND = CommandParams(name="first", when="ok", variables={}, words=("status",))
+COMMAND = PlayCommand.Params(name="first", when="ok", variables={}, words=("status",))
 PLAN = play(
     Playbook("x", "", "", {}, (Task(1, "first", "status"), Task(2, "a/b", shell="true"))),
     {1: COMMAND},
@@ -15,15 +15,15 @@ PLAN = play(
 
 def test_each_task_is_a_step():
     assert [(step.node, type(step.params)) for step in PLAN.steps()] == [
-        ("step 1 (first)", CommandParams),
-        ("step 2 (a_b)", ShellParams),
+        ("step 1 (first)", PlayCommand.Params),
+        ("step 2 (a_b)", RunShell.Params),
     ]
 
 
 def test_the_undo_undoes_the_command_that_was_in_progress():
     command = next(PLAN.steps())
 
-    [undone] = undo("run-1", PLAN, {command.id: {}}).steps_of(UndoCommandParams)
+    [undone] = undo("run-1", PLAN, {command.id: {}}).steps_of(UndoCommand.Params)
 
     assert (undone.node, undone.params.step, undone.params.of_run) == (command.node, command.id, "run-1")
 

@@ -7,9 +7,9 @@ import pytest
 
 from orchestrator.cluster.facts.services import HostServices, SystemdService
 from orchestrator.commands.cluster import facts, order, plan
-from orchestrator.commands.cluster.api_steps import DeletePodsParams
+from orchestrator.commands.cluster.api_steps import DeletePods
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
-from orchestrator.commands.cluster.host_steps import HaltParams, WriteRecordParams
+from orchestrator.commands.cluster.host_steps import Halt, WriteRecord
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import FactUnreadable
@@ -72,8 +72,11 @@ def test_a_stop_begins_with_the_snapshot_and_ends_with_etcd_and_the_host_that_it
 def test_a_volume_is_waited_for_after_its_last_user_and_grace_periods_add_to_the_timeout():
     stop = plan.stop(request())
 
-    assert [(s.params.volumes, s.timeout_s) for s in stop.steps_of(DeletePodsParams)] == [((), 1500), (("disk",), 1500)]
-    assert [s.timeout_s for s in stop.steps_of(HaltParams) if s.id.endswith("clients")] == [1500]
+    assert [(s.params.volumes, s.timeout_s) for s in stop.steps_of(DeletePods.Params)] == [
+        ((), 1500),
+        (("disk",), 1500),
+    ]
+    assert [s.timeout_s for s in stop.steps_of(Halt.Params) if s.id.endswith("clients")] == [1500]
 
 
 def test_a_stop_without_the_api_has_only_steps_on_hosts():
@@ -83,7 +86,7 @@ def test_a_stop_without_the_api_has_only_steps_on_hosts():
 def test_undo_starts_the_cluster_from_the_record_in_the_journal():
     stop = Plan.from_json(plan.stop(request()).to_json())
 
-    release = plan.undo("run-1", stop, {next(stop.steps_of(WriteRecordParams)).id: {}})
+    release = plan.undo("run-1", stop, {next(stop.steps_of(WriteRecord.Params)).id: {}})
 
     assert (release.kind, release.of_run) == ("release", "run-1")
     assert waves(release) == [

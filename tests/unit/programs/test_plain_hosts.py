@@ -14,13 +14,13 @@ from orchestrator.kube.versions import parse
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.packages.checks import unusable_repository
 from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
-from orchestrator.maintenance.packages.staging_steps import StageFilesParams
+from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes.situations import plane, situation, worker
 from tests.fakes.world import FLAGS
 from tests.unit.upgrade.test_upgrade_plan import V137, plan
 
 PROXY = ImageArchive(("registry.k8s.io/kube-proxy:v1.37.2",), "/proxy.tar", "ab")
-SENT = StageFilesParams(programs=(ProgramFile("kubelet", "v1.37.2", "/kubelet", "cd"),), images=(PROXY,))
+SENT = StageFiles.Params(programs=(ProgramFile("kubelet", "v1.37.2", "/kubelet", "cd"),), images=(PROXY,))
 
 
 def actions(made, node):
@@ -42,7 +42,7 @@ def test_files_come_first_and_nodes_that_wait_get_the_images_of_addons():
     ]  # fmt: skip
     assert actions(made, "b") == ["files.stage"]
     assert "packages.repository" not in actions(made, "cp") + actions(made, "a")
-    assert next(Plan.from_json(made.to_json()).steps_of(StageFilesParams)).params.programs == SENT.programs
+    assert next(Plan.from_json(made.to_json()).steps_of(StageFiles.Params)).params.programs == SENT.programs
 
 
 def test_a_rollback_without_packages_changes_no_repository():

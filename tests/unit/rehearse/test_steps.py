@@ -108,7 +108,7 @@ def commands(command=ROOT, path=()):
         yield " ".join(path), [p for p in command.params if p.param_type_name == "option"]
 
 
-#: Before you add a command, check whether it can reach a real host or backup, and handle that in commands/rehearse/steps.py.
+#: Before you add a command, check whether it can reach a real host or backup, and handle that in rehearse/steps.py.
 REVIEWED = {
     *("status", "unmanaged", "doctor", "forecast", "cordon", "uncordon", "drain", "os-upgrade", "reboot", "runs show"),
     *("node add", "node remove", "node lost", "node found", "cluster stop", "cluster start"),

@@ -3,13 +3,8 @@
 import pytest
 
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
-from orchestrator.maintenance.packages.hold_steps import HoldParams, hold_again
-from orchestrator.maintenance.system.package_steps import (
-    STILL_INSTALLING,
-    InstallUpdates,
-    UpdateMachine,
-    UpdateMachineParams,
-)
+from orchestrator.maintenance.packages.hold_steps import HoldPackages, hold_again
+from orchestrator.maintenance.system.package_steps import STILL_INSTALLING, InstallUpdates, UpdateMachine
 from tests.fakes.steps import step
 
 NOTHING = {"missing": [], "held": [], "auto": [], "services": [], "trace": "absent"}
@@ -56,9 +51,9 @@ def test_a_new_machine_is_up_to_date_without_updates(updates, trace, kind):
 def test_undo_restores_the_holds_of_a_machine_that_has_not_joined():
     place = {"address": "10.0.0.9", "provider": "ssh://spare"}
     build = PlanBuilder()
-    update = build.add("spare", UpdateMachineParams(packages=("curl",), **place), 60.0)
+    update = build.add("spare", UpdateMachine.Params(packages=("curl",), **place), 60.0)
 
     [wave] = hold_again("run-1", build.plan("os-upgrade", "os-upgrade"), {update: {"held": ["curl"]}})
 
     [hold] = wave.lanes[0].steps
-    assert hold.params == HoldParams(of_run="run-1", held=("curl",), **place)
+    assert hold.params == HoldPackages.Params(of_run="run-1", held=("curl",), **place)

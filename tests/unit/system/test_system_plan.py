@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.maintenance.health.health_gate import GateParams
+from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.machines.add.plan import WORKER, AddRequest, NewMachine
 from orchestrator.maintenance.machines.replace.plan import Replacement
 from orchestrator.maintenance.rolling.machines import Machines
@@ -172,7 +172,7 @@ def test_a_node_that_reboots_is_drained_after_the_installation():
 def test_before_another_node_is_drained_the_api_is_stable_and_kubelets_watch_their_pods():
     subject = plan(plane("cp-1", reboot=True), plane("cp-2", reboot=True), planes=("cp-1", "cp-2"))
 
-    gates = {step.id.rpartition("/")[2] + step.node: step.params for step in subject.steps_of(GateParams)}
+    gates = {step.id.rpartition("/")[2] + step.node: step.params for step in subject.steps_of(HealthGate.Params)}
     assert [gates[f"cluster.gate:back{node}"].lasts_s > 0 for node in ("cp-1", "cp-2")] == [True, False]
     assert ["watches" in gates[f"cluster.gate:settled{node}"].checks for node in ("cp-1", "cp-2")] == [True, False]
 

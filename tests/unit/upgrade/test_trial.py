@@ -9,7 +9,7 @@ from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, KubeadmBackup, wit
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
-from orchestrator.commands.upgrade.steps import KubeadmParams, kubeadm_command
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, kubeadm_command
 from orchestrator.commands.upgrade.trial import facts
 from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
 from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
@@ -156,7 +156,7 @@ def test_kubeadm_keeps_etcd_kubelets_and_addons_back_in_a_trial():
         TrialMethod, UpgradeNode("a", control_plane=True, etcd_leader=True), UpgradeNode("b", control_plane=True)
     )
 
-    first, second = (" ".join(kubeadm_command(step)) for step in plan.steps_of(KubeadmParams))
+    first, second = (" ".join(kubeadm_command(step)) for step in plan.steps_of(UpgradeWithKubeadm.Params))
     skipped = "kubelet-config,addon,post-upgrade"
     assert f"upgrade apply --yes --etcd-upgrade=false --skip-phases=upload-config/kubelet,{skipped} v1.37.2" in first
     assert f"upgrade node --etcd-upgrade=false --skip-phases={skipped}" in second
@@ -171,7 +171,7 @@ def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
         UpgradeNode("w", control_plane=False),
     )
 
-    steps = planned(FinishTrialMethod, *nodes).steps_of(KubeadmParams)
+    steps = planned(FinishTrialMethod, *nodes).steps_of(UpgradeWithKubeadm.Params)
 
     assert {s.node: (s.params.options, s.params.emulated) for s in steps} == {
         "a": (("--skip-phases=addon",), ""), "b": ((), ""), "c": ((), ""), "w": ((), None),

@@ -13,7 +13,7 @@ from orchestrator.commands.upgrade.services import checks, facts, output, plan
 from orchestrator.commands.upgrade.services.facts import RefusedSetting
 from orchestrator.commands.upgrade.services.plan import ServiceLayout
 from orchestrator.commands.upgrade.services.rollback_target import rollback_target
-from orchestrator.commands.upgrade.services.steps import SwitchParams, SwitchService
+from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.engine.plan import Blocked, Done, Needed, PlanBuilder
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
@@ -75,7 +75,7 @@ def test_what_has_the_version_already_or_is_not_selected_is_left_alone():
 
     upgrade = made(layout(*done, selected=frozenset({"w", "x"}), snapshot=""), max_unavailable=2)
 
-    assert [(s.node, s.params.tools, bool(s.params.drain)) for s in upgrade.steps_of(SwitchParams)] == [
+    assert [(s.node, s.params.tools, bool(s.params.drain)) for s in upgrade.steps_of(SwitchService.Params)] == [
         ("w", (), True), ("x", ("/bin/kubectl",), False),
     ]  # fmt: skip
     assert [lane.node for lane in upgrade.waves[1].lanes] == ["w", "x"]
@@ -85,7 +85,7 @@ def test_what_has_the_version_already_or_is_not_selected_is_left_alone():
 def test_workers_may_wait_for_the_last_version():
     upgrade = made(layout(), (), (Stage(NEW, workers=False), Stage(parse("1.35.4"), workers=True)))
 
-    assert {s.params.version for s in upgrade.steps_of(SwitchParams) if s.node == "w"} == {"v1.35.4"}
+    assert {s.params.version for s in upgrade.steps_of(SwitchService.Params) if s.node == "w"} == {"v1.35.4"}
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_a_host_is_rolled_back_in_reverse_order_and_drains_only_with_an_api():
 
     assert lanes(with_api) == [f"a: node.cordon node.drain {order} gate:back node.return host.tidy"]
     assert lanes(without) == [f"a: {order} host.tidy"]
-    assert list(without.steps_of(SwitchParams))[-1].params.tools == ("/bin/kubectl",)
+    assert list(without.steps_of(SwitchService.Params))[-1].params.tools == ("/bin/kubectl",)
 
 
 # ---- facts ----------------------------------------------------------------------------------------------------------
@@ -291,7 +291,7 @@ def test_hint_for_a_rejected_flag_restarts_only_a_service_that_a_script_starts(d
 
 
 def decision(component, **now):
-    step = next(s for s in made(layout()).steps_of(SwitchParams) if s.params.component == component)
+    step = next(s for s in made(layout()).steps_of(SwitchService.Params) if s.params.component == component)
     usual = {"running": "v1.33.4", "switched": False, "trace": "absent", "servers": {"a": "v1.34.3"}}
     return SwitchService(None).decide(usual | now, step, {})
 

@@ -14,7 +14,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.errors import ApiError, BackupError, HostError, OrchestratorError, StoreError
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND
-from orchestrator.maintenance.backups.steps import CheckCompleteParams, StoreParams, known_problem
+from orchestrator.maintenance.backups.steps import CheckComplete, StoreSnapshot, known_problem
 from orchestrator.maintenance.storage.catalogue import Catalogue
 from orchestrator.maintenance.storage.records import Record
 from orchestrator.maintenance.storage.retention import format_age
@@ -42,7 +42,7 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     plan, path = journalled.plan, journalled.meta.get(runs.METRICS)
     if plan.kind != KIND or journalled.ended or not path:
         return resume_run(journalled.run)
-    urls = next(plan.steps_of(StoreParams)).params.destinations
+    urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
     attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
     try:
         outcome = resume_run(journalled.run)
@@ -51,7 +51,7 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
             write_failure(app, attempt, err)
         raise
     # Resuming the run does not fix an incomplete recovery set or a failed drill.
-    incomplete = any(known_problem(step, journalled.previous) for step in plan.steps_of(CheckCompleteParams))
+    incomplete = any(known_problem(step, journalled.previous) for step in plan.steps_of(CheckComplete.Params))
     write_metrics(app, attempt, journalled.run, failed=incomplete)
     return outcome
 

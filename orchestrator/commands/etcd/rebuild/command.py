@@ -17,7 +17,7 @@ from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.commands.etcd.rebuild import plan as planner
 from orchestrator.commands.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.commands.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
-from orchestrator.commands.etcd.rebuild.steps import BringParams, MemberDataParams, is_plain
+from orchestrator.commands.etcd.rebuild.steps import BringFiles, RestoreMemberData, is_plain
 from orchestrator.commands.etcd.restore.command import PreparedPlan, cleared_after_error
 from orchestrator.commands.etcd.restore.plan import RAISED, initial_cluster
 from orchestrator.commands.etcd.restore.summary import rebuild_summary
@@ -31,8 +31,8 @@ from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import KUBELET, PKI, NewMember, kubelet_unit_warning, provider_id_for
 from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.backups.steps import STAGING
-from orchestrator.maintenance.backups.take_snapshot import read_record
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine
@@ -96,7 +96,7 @@ def prepare(
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in planes])
         say(f"Checking {count(len(members), 'machine')}")
         _check_machines(app, recovery, source, members, name)
-        upload = BringParams(
+        upload = BringFiles.Params(
             plan=name,
             cluster_name=source.record.cluster if source.record else cluster_name(recovery.info.configuration),
             set=file,
@@ -106,7 +106,9 @@ def prepare(
             size_bytes=source.snapshot.size_bytes,
         )
         token = f"rebuilt-{secrets.token_hex(8)}"
-        data = MemberDataParams(cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer)
+        data = RestoreMemberData.Params(
+            cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer
+        )
         plan = planner.rebuild(planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED)
         summary = rebuild_summary(plan, source.shown, source.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(name, plan, warnings, summary)
@@ -282,7 +284,7 @@ def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMembe
 def describe_progress(app: Connection, plan: Plan) -> tuple[str, ...]:
     """Describe the progress on each machine. An unreachable machine is left out, because the error reports it."""
     lines = []
-    for step in plan.steps_of(BringParams):
+    for step in plan.steps_of(BringFiles.Params):
         with suppress(OrchestratorError):
             host = parse_machine(step.node, app.reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
             done = (

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Skew, kubelet_skew, parse
 from orchestrator.maintenance.backups.recovery_set import NewMember, RecoverySetInfo
@@ -22,8 +23,7 @@ KUBELETS = define("kubelets", script(__file__, "list_kubelets.sh"), 30.0)
 # ---- machines ---------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class MachineState:
+class MachineState(StepFacts, frozen=True):
     name: str
     addresses: tuple[str, ...]
     kubeadm: str  # the version; "" if it is not installed

@@ -4,6 +4,7 @@
 # loop, and must not start with only some of them. It runs every manifest in its directory, so the manifests are kept
 # next to it for now.
 . ./at_exit.sh; . ./commands/etcd/rebuild/machine.sh
+# Parameters: signed...
 own "$mark"
 at_exit 'rm -rf -- "$here/files/host"'
 systemctl stop kubelet 2> /dev/null || true

@@ -1,4 +1,5 @@
-# $1 the plan's name; $2 etcd's data directory. The arguments of a script follow.
+# `data` is etcd's data directory. The parameters of the script that sources this file follow.
+# Parameters: plan data
 set -eu; umask 077
 plan=$1 data=$2; shift 2
 . ./commands/etcd/rebuild/places.sh; . ./cluster/facts/processes.sh

@@ -8,9 +8,9 @@ from typing import Any
 from orchestrator.commands.etcd.rebuild import steps
 from orchestrator.commands.etcd.restore.plan import FILE_S, ControlPlaneBuilder
 from orchestrator.engine.plan import Plan, Previous, Step
-from orchestrator.maintenance.backups.steps import UnstageParams
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.backups.steps import UnstageFiles
+from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "rebuild"
 #: Seconds to send a large snapshot over a slow link, to pull images, and to restore.
@@ -24,8 +24,8 @@ UNDO_S = 300.0
 
 def rebuild(
     planes: Sequence[ControlPlane],
-    upload: steps.BringParams,
-    data: steps.MemberDataParams,
+    upload: steps.BringFiles.Params,
+    data: steps.RestoreMemberData.Params,
     *,
     snapshot: str,
     revision: int,
@@ -38,33 +38,33 @@ def rebuild(
 
     def prepare(node: str) -> Iterator[Step[Any]]:
         yield build.step(node, upload, UPLOAD_S)
-        yield build.step(node, steps.PlaceParams(), INSTALL_S)
+        yield build.step(node, steps.PlaceFiles.Params(), INSTALL_S)
         yield build.step(node, data, DATA_S)
-        yield build.step(node, steps.StartKubeletParams(), KUBELET_S)
+        yield build.step(node, steps.StartKubelet.Params(), KUBELET_S)
 
     build.wave(*(prepare(plane.name) for plane in planes))
     build.start_all(revision)
-    build.on_members(steps.FinishRebuildParams(), KUBELET_S)
-    build.on_first(steps.WaitForNodesParams(planes=tuple(plane.name for plane in planes)), NODES_S)
+    build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
+    build.on_first(steps.WaitForNodes.Params(planes=tuple(plane.name for plane in planes)), NODES_S)
     build.clean_up()
     return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
-    uploads = list(plan.steps_of(steps.BringParams))
+    uploads = list(plan.steps_of(steps.BringFiles.Params))
     if not any(step.id in previous for step in uploads):
         return Plan("release", f"release {run}", ())
     first = uploads[0].params
     planes = tuple(ControlPlane(s.node, "", "", s.params.data, s.params.address, s.params.provider) for s in uploads)
     build = ControlPlaneBuilder(first.plan, planes, of_run=run)
-    started = any(step.id in previous for step in plan.steps_of(StartParams))
-    removal = steps.UndoRebuildParams(keep=started, cluster_name=first.cluster_name)
+    started = any(step.id in previous for step in plan.steps_of(StartStaticPods.Params))
+    removal = steps.UndoRebuild.Params(keep=started, cluster_name=first.cluster_name)
 
     def remove(node: str) -> Iterator[Step[Any]]:
         yield build.step(node, removal, UNDO_S)
-        yield build.step(node, TidyParams(), FILE_S)
+        yield build.step(node, TidyHost.Params(), FILE_S)
 
     build.wave(*(remove(plane.name) for plane in planes))
-    build.on_first(UnstageParams(), FILE_S)
+    build.on_first(UnstageFiles.Params(), FILE_S)
     return build.plan("release", f"release {run}")

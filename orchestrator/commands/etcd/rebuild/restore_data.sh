@@ -2,6 +2,7 @@
 # All members are restored from one snapshot, each under its own name, with one token. So they are one cluster when they
 # start.
 . ./at_exit.sh; . ./commands/etcd/rebuild/machine.sh; . ./maintenance/etcd/restore_tool.sh; . ./maintenance/etcd/restore_snapshot.sh
+# Parameters: name peer cluster token bump trailer
 own "$mark"
 [ ! -e "$data/member" ] || exit 0
 ! runs etcd || { echo "etcd runs" >&2; exit 6; }

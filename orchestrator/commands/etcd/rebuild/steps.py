@@ -5,23 +5,26 @@ from __future__ import annotations
 import threading
 import weakref
 from collections.abc import Sequence
-from dataclasses import asdict
 from pathlib import Path
 from typing import IO, Any
 
 from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD, parse_heartbeats, parse_machine
+from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD, MachineState, parse_heartbeats, parse_machine
 from orchestrator.commands.etcd.restore.steps import RestoredMemberParams
-from orchestrator.engine.clock import Clock
+from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.host import STATE
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import SIGNED, NewMember
-from orchestrator.maintenance.components.static_pod_steps import HostParams, HostStep
+from orchestrator.maintenance.components.static_pod_steps import (
+    Arguments,
+    HostParams,
+    ScriptStep,
+)
 from orchestrator.maintenance.storage.encryption import decrypt_to_memory
 from orchestrator.shell import script
 
@@ -37,48 +40,47 @@ class MachineParams(HostParams, frozen=True):
     LOCK = "host"
 
 
-class MachineStep(HostStep):
+class MachineStep(ScriptStep):
     """A step that runs a script on one new machine; the script needs machine.sh."""
 
     undo_hint = "; or undo the run, which removes what it installed"
 
-    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        host = parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
-        return {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(host).items()}
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> MachineState:
+        return parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
 
-    def places(self, params: Any) -> tuple[str, ...]:
-        return params.plan, params.data
-
-
-class BringParams(MachineParams, frozen=True, kw_only=True):
-    ACTION = "rebuild.bring"
-    CONFIRMED = True
-
-    set: str  # the recovery set as it is stored, on this machine
-    snapshot: str  # the snapshot as it is stored, on this machine
-    identities: tuple[str, ...]  # files that decrypt both
-    members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
-    size_bytes: int  # the size of the decrypted snapshot
-    name: str = ""
-    peer: str = ""
+    def places(self, params: Any) -> Arguments:
+        return {"plan": params.plan, "data": params.data}
 
 
 class BringFiles(MachineStep):
     """Claim a fresh machine, and send it the snapshot and its part of the recovery set."""
 
-    params = BringParams
+    name = "rebuild.bring"
+    label = "upload the recovery set and snapshot"
     shell = script(__file__, "claim_machine.sh")
 
-    def __init__(self) -> None:
+    class Params(MachineParams, frozen=True, kw_only=True):
+        CONFIRMED = True
+
+        set: str  # the recovery set as it is stored, on this machine
+        snapshot: str  # the snapshot as it is stored, on this machine
+        identities: tuple[str, ...]  # files that decrypt both
+        members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
+        size_bytes: int  # the size of the decrypted snapshot
+        name: str = ""
+        peer: str = ""
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
         self._sets: dict[str, RecoverySet] = {}
         self._snapshots: dict[str, IO[bytes]] = {}
         self._mutex = threading.Lock()
 
-    def decide(self, facts: Facts, step: Step[BringParams], previous: Previous) -> Decision:
-        if facts["own"]:
-            complete = (facts["set"] or facts["placed"]) and (facts["snapshot"] or facts["member"])
+    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+        if facts.own:
+            complete = (facts.set or facts.placed) and (facts.snapshot or facts.member)
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
-        used = [*facts["occupied"], *(f"a running {name}" for name in facts["processes"])]
+        used = [*facts.occupied, *(f"a running {name}" for name in facts.processes)]
         if used:
             return Blocked(
                 f"{step.node} is in use: found {', '.join(used)}",
@@ -86,10 +88,10 @@ class BringFiles(MachineStep):
             )
         return Needed("send the recovery set and the snapshot to a fresh machine")
 
-    def apply(self, writer: ClusterWriter, step: Step[BringParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: MachineState, run: StepContext) -> None:
         p, directory = step.params, f"{STATE}/{step.params.plan}"
         super().apply(writer, step, facts, run)
-        if not (facts["set"] or facts["placed"]):
+        if not (facts.set or facts.placed):
             members = [NewMember(*member) for member in p.members]
             own = next(m for m in members if m.name == p.name)
             manifests = f"/etc/kubernetes/orchestrator-{p.plan}"
@@ -97,14 +99,14 @@ class BringFiles(MachineStep):
             run.guard()
             host = writer.host(step.node)
             host.write(f"{directory}/set.tar", packed, mode=0o600, owner="root:root", timeout_s=SEND_S)
-        if not (facts["snapshot"] or facts["member"]):
+        if not (facts.snapshot or facts.member):
             path = self._snapshot(writer, step)
             run.guard()
             host = writer.host(step.node)
             host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
-        writer.host(step.node)
+        drop_cached_facts(writer, step.node)
 
-    def _set(self, writer: ClusterWriter, step: Step[BringParams]) -> RecoverySet:
+    def _set(self, writer: ClusterWriter, step: Step[Params]) -> RecoverySet:
         """Return the recovery set. A process decrypts it once."""
         name, identities = step.params.set, [Path(path) for path in step.params.identities]
         with self._mutex:
@@ -114,7 +116,7 @@ class BringFiles(MachineStep):
                     self._sets[name] = recovery_archive.read(memory, name)
             return self._sets[name]
 
-    def _snapshot(self, writer: ClusterWriter, step: Step[BringParams]) -> Path:
+    def _snapshot(self, writer: ClusterWriter, step: Step[Params]) -> Path:
         """Return the stored file if it is plain, else a decrypted copy in memory that lasts as long as the process."""
         name, identities = step.params.snapshot, [Path(path) for path in step.params.identities]
         stored = _local_file(writer, name)
@@ -139,114 +141,116 @@ def _local_file(writer: ClusterWriter, name: str) -> Path:
     return path
 
 
-class PlaceParams(MachineParams, frozen=True):
-    ACTION = "rebuild.place"
-
-
 class PlaceFiles(MachineStep):
     """Install the files of the recovery set, and let kubeadm create the node's own. Nothing runs yet."""
 
-    params = PlaceParams
+    name = "rebuild.place"
+    label = "install files and certificates"
     shell = script(__file__, "install_files.sh")
 
-    def decide(self, facts: Facts, step: Step[PlaceParams], previous: Previous) -> Decision:
-        return Done("installed") if facts["placed"] else Needed("also creates new certificates and kubeconfigs")
+    class Params(MachineParams, frozen=True):
+        """No parameters."""
 
-    def words(self, step: Step[PlaceParams], facts: Facts) -> Sequence[str]:
-        return SIGNED
+    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+        return Done("installed") if facts.placed else Needed("also creates new certificates and kubeconfigs")
 
-
-class MemberDataParams(RestoredMemberParams, frozen=True):
-    ACTION = "rebuild.data"
-    LOCK = "host"
+    def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
+        return {"signed": SIGNED}
 
 
 class RestoreMemberData(MachineStep):
     """Restore the snapshot into etcd's data directory, as a new member."""
 
-    params = MemberDataParams
+    name = "rebuild.data"
+    label = "restore etcd's data"
     shell = script(__file__, "restore_data.sh")
 
-    def decide(self, facts: Facts, step: Step[MemberDataParams], previous: Previous) -> Decision:
+    class Params(RestoredMemberParams, frozen=True):
+        LOCK = "host"
+
+    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
         """Done when there is data, because the machine had none before."""
-        return Done("restored") if facts["own"] and facts["member"] else Needed(f"restore into {step.params.data}")
+        return Done("restored") if facts.own and facts.member else Needed(f"restore into {step.params.data}")
 
-    def words(self, step: Step[MemberDataParams], facts: Facts) -> Sequence[str]:
-        return step.params.words
-
-
-class StartKubeletParams(MachineParams, frozen=True):
-    ACTION = "rebuild.kubelet"
+    def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
+        return step.params.arguments
 
 
 class StartKubelet(MachineStep):
     """Start the kubelet, now and at each boot. It has no static pods yet."""
 
-    params = StartKubeletParams
+    name = "rebuild.kubelet"
+    label = "start the kubelet"
     shell = script(__file__, "start_kubelet.sh")
 
-    def decide(self, facts: Facts, step: Step[StartKubeletParams], previous: Previous) -> Decision:
+    class Params(MachineParams, frozen=True):
+        """No parameters."""
+
+    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
         """Done when its service is active: it was stopped before its settings were installed."""
-        return Done("running") if facts["placed"] and facts["kubelet_runs"] else Needed("start the kubelet")
-
-
-class FinishRebuildParams(MachineParams, frozen=True):
-    ACTION = "rebuild.finish"
+        return Done("running") if facts.placed and facts.kubelet_runs else Needed("start the kubelet")
 
 
 class FinishRebuild(MachineStep):
     """Point the kubelet's kubeconfig to the certificate that the kubelet renews."""
 
-    params = FinishRebuildParams
+    name = "rebuild.finish"
+    label = "enable kubelet certificate rotation"
     shell = script(__file__, "finish.sh")
 
-    def decide(self, facts: Facts, step: Step[FinishRebuildParams], previous: Previous) -> Decision:
-        return Done("enabled") if facts["ended"] else Needed("switch to the certificate that the kubelet renews")
+    class Params(MachineParams, frozen=True):
+        """No parameters."""
 
-
-class UndoRebuildParams(MachineParams, frozen=True, kw_only=True):
-    ACTION = "rebuild.undo"
-
-    keep: bool  # etcd ran on the data, so it is moved aside
+    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+        return Done("enabled") if facts.ended else Needed("switch to the certificate that the kubelet renews")
 
 
 class UndoRebuild(MachineStep):
     """Remove everything that the rebuild installed."""
 
-    params = UndoRebuildParams
+    name = "rebuild.undo"
+    label = "remove what the rebuild installed"
     shell = script(__file__, "undo.sh")
 
-    def decide(self, facts: Facts, step: Step[UndoRebuildParams], previous: Previous) -> Decision:
-        if not facts["own"]:
+    class Params(MachineParams, frozen=True, kw_only=True):
+        keep: bool  # etcd ran on the data, so it is moved aside
+
+    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.own:
             return Done("nothing is left to remove")
         kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
         return Needed(f"remove what the rebuild installed{kept}")
 
-    def words(self, step: Step[UndoRebuildParams], facts: Facts) -> Sequence[str]:
-        return ("yes" if step.params.keep else "no",)
+    def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
+        return {"keep": "yes" if step.params.keep else "no"}
 
 
-class WaitForNodesParams(MachineParams, frozen=True, kw_only=True):
-    ACTION = "rebuild.nodes"
-
-    planes: tuple[str, ...]  # the names of the control plane nodes
-
-
-class WaitForNodes:
+class WaitForNodes(Wait):
     """Wait until all control plane nodes are Ready, and for the kubelets of surviving workers."""
 
-    params = WaitForNodesParams
+    name = "rebuild.nodes"
+    label = "wait for kubelets"
 
-    only_waits = True
+    class Params(MachineParams, frozen=True, kw_only=True):
+        planes: tuple[str, ...]  # the names of the control plane nodes
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        wrong: list[str]  # what is wrong with the control plane nodes
+        silent: list[str]  # the workers without a heartbeat
+        heard: int  # the number of kubelets with one
+        gave_up: bool = False  # the silent workers have had their time
+
+    def describe(self, step: Step[Any]) -> str:
+        return "including those of surviving workers"
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
         self._waited: set[str] = set()
 
-    def probe(self, reader: ClusterReader, step: Step[WaitForNodesParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
         if heartbeats is None:
-            return {"wrong": ["the API server does not list nodes yet"], "silent": [], "heard": 0}
+            return self.Facts(wrong=["the API server does not list nodes yet"], silent=[], heard=0)
         planes = step.params.planes
         # Restored Node objects show as Ready, so each kubelet has to renew its lease.
         silent = [h.name for h in heartbeats if h.age_s is None or h.age_s > HEARTBEAT_S]
@@ -258,26 +262,28 @@ class WaitForNodes:
             if h.name in planes and h.name not in silent and not h.ready
         ]
         workers = [name for name in silent if name not in planes]
-        return {"wrong": wrong, "silent": workers, "heard": len(heartbeats) - len(silent)}
+        return self.Facts(
+            wrong=wrong, silent=workers, heard=len(heartbeats) - len(silent), gave_up=step.id in self._waited
+        )
 
-    def decide(self, facts: Facts, step: Step[WaitForNodesParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         if not previous:
-            return Needed("including those of surviving workers")
-        if facts["wrong"]:
-            return Needed("; ".join(facts["wrong"]), again=True)
-        if facts["silent"] and step.id not in self._waited:
-            return Needed(f"no heartbeat from {', '.join(facts['silent'])} yet", again=True)
-        return Done(_without_heartbeat(facts["silent"]) or f"{facts['heard']} kubelets are running")
+            return Needed(self.describe(step))
+        if facts.wrong:
+            return Needed("; ".join(facts.wrong), again=True)
+        if facts.silent and not facts.gave_up:
+            return Needed(f"no heartbeat from {', '.join(facts.silent)} yet", again=True)
+        return Done(_without_heartbeat(facts.silent) or f"{facts.heard} kubelets are running")
 
-    def apply(self, writer: ClusterWriter, step: Step[WaitForNodesParams], facts: Facts, run: StepContext) -> None:
-        start, silent = self._clock.now(), facts["silent"]
-        if facts["wrong"] or not silent:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        start, silent = self.clock.now(), facts.silent
+        if facts.wrong or not silent:
             return
-        while silent and self._clock.now() - start < WORKERS_S:
+        while silent and self.clock.now() - start < WORKERS_S:
             run.guard()
-            self._clock.sleep(PAUSE_S)
-            writer.host(step.node)
-            silent = self.probe(writer, step)["silent"]
+            self.clock.sleep(PAUSE_S)
+            drop_cached_facts(writer, step.node)
+            silent = self.probe(writer, step).silent
         self._waited.add(step.id)
         if silent:
             run.emit("rebuild.silent", level="warning", why=_without_heartbeat(silent))

@@ -2,6 +2,7 @@
 # `kubeadm reset` removes containers, mounts and its files. It must not look for etcd, which is gone. Files that were
 # there before are put back. The mark is removed last, so that a killed script starts over.
 . ./commands/etcd/rebuild/machine.sh
+# Parameters: keep
 own "$mark"
 systemctl stop kubelet 2> /dev/null || true
 n=0

@@ -8,7 +8,7 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.replace_member import plan as replacements
 from orchestrator.commands.etcd.restore import plan as restores
-from orchestrator.commands.etcd.restore.steps import ForgetParams
+from orchestrator.commands.etcd.restore.steps import ForgetOldData
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, Refused
@@ -43,7 +43,7 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
 def summary(plan: Plan, cluster: str) -> str:
     """Return the text above the confirmation."""
     lines = [f"Cluster {cluster}: {plan.title}", f"  Nodes: {', '.join(plan.nodes()) or 'none'}"]
-    if any(plan.steps_of(ForgetParams)):
+    if any(plan.steps_of(ForgetOldData.Params)):
         lines.append("Afterwards, the restore can no longer be undone.")
     return "\n".join([*lines, ""])
 

@@ -23,7 +23,7 @@ from orchestrator.engine import runs
 from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.backups.take_snapshot import recorded_hosts
+from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.components.static_pod_steps import SERVERS, parse_static_pods, query_words
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd import status as etcds
@@ -382,7 +382,7 @@ def _check_service(host: EtcdHost, service: EtcdService) -> None:
 
 def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
     answer = sections(reader.ask(node, MEMBER_HOST, *query_words(member)))
-    if stops and SERVERS[0] not in parse_static_pods(answer)["manifests"]:
+    if stops and SERVERS[0] not in parse_static_pods(answer).manifests:
         raise Refused(f"{node} has no {SERVERS[0]}.yaml", remedy=_moved_manifest_hint(node))
     missing = [section.words[0] for section in answer.get("lacks", ())]
     if missing:

@@ -4,6 +4,7 @@
 # Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
 # variable, too; of two equal flags the last counts. systemd.exec(5): a later EnvironmentFile wins over all before.
 . ./maintenance/components/etcd_data.sh; . ./maintenance/etcd/member.sh; . ./commands/etcd/replace_member/join_files.sh
+# Parameters: cluster
 cluster=$1
 [ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) no longer starts the cluster's etcd" >&2; exit 8; }
 rm -f -- "$join.members" "$join.conf"; systemctl daemon-reload

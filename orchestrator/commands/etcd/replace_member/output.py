@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from orchestrator import suggest
-from orchestrator.commands.etcd.replace_member.steps import PromoteLearnerParams, SetDataAsideParams, StopMemberParams
+from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetDataAside, StopMember
 from orchestrator.commands.etcd.restore.summary import layout
 from orchestrator.engine.plan import Plan
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.components.static_pod_steps import SERVERS
 from orchestrator.text import elapsed
 
 
 def summary(plan: Plan, accepted: Collection[str]) -> str:
     """Return the text above the confirmation."""
-    node = next(plan.steps_of(PromoteLearnerParams)).node
-    stopped = {name for step in plan.steps_of(StopMemberParams) for name in step.params.names}
+    node = next(plan.steps_of(PromoteLearner.Params)).node
+    stopped = {name for step in plan.steps_of(StopMember.Params) for name in step.params.names}
     stops_api_server = SERVERS[0] in stopped
-    steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(SnapshotParams)]
+    steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
     if stopped:
         steps += [
             f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}, and move its data aside",
@@ -31,11 +31,11 @@ def summary(plan: Plan, accepted: Collection[str]) -> str:
 
 def result_text(plan: Plan, run: str, took_s: float) -> str:
     """Return the last lines of a successful replacement."""
-    node = next(plan.steps_of(PromoteLearnerParams)).node
+    node = next(plan.steps_of(PromoteLearner.Params)).node
     lines = [
         f"Replaced the etcd member on {node} in {elapsed(took_s)}. It is in sync, and votes.",
         f"Backup: the pre-replace snapshot in `{suggest.orchestrator('etcd list')}`",
     ]
-    if any(plan.steps_of(SetDataAsideParams)):
+    if any(plan.steps_of(SetDataAside.Params)):
         lines.append(f"To delete the old data on {node}: {suggest.orchestrator('etcd cleanup', run)}")
     return "\n".join(lines)

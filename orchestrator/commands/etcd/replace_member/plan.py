@@ -17,13 +17,13 @@ from orchestrator.commands.etcd.restore.plan import (
     gate,
     last_gates,
 )
-from orchestrator.commands.etcd.steps import DisarmParams
+from orchestrator.commands.etcd.steps import DisarmAlarms
 from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.components.static_pod_steps import SERVERS
 from orchestrator.maintenance.etcd.member_changes import MemberParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.maintenance.storage.records import RecordedHost
 
 KIND = "replace-member"
@@ -57,7 +57,7 @@ def replace(
     everyone = (*member.others, node)
     servers = everyone if servers is None else servers
     service = any(word.startswith("etcd=") for word in member.units)
-    before = SnapshotParams(
+    before = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
         hosts=hosts,
@@ -66,30 +66,30 @@ def replace(
     build.add(source, before, STAGE_S)
     if not joined:
         if stops:
-            build.add(node, steps.StopMemberParams(names=stops), STOP_S)
-        stopped = build.add(node, steps.StopMemberParams(names=("etcd",)), STOP_S)
-        aside = build.add(node, steps.SetDataAsideParams(stopped=stopped), SWAP_S)
-        removed = build.add(node, steps.RemoveMemberParams(stopped=stopped), CHANGE_S)
+            build.add(node, steps.StopMember.Params(names=stops), STOP_S)
+        stopped = build.add(node, steps.StopMember.Params(names=("etcd",)), STOP_S)
+        aside = build.add(node, steps.SetDataAside.Params(stopped=stopped), SWAP_S)
+        removed = build.add(node, steps.RemoveMember.Params(stopped=stopped), CHANGE_S)
         if member.without_api:  # until the old member's alarm is cleared, the API server rejects writes
-            build.add(source, DisarmParams(members=member.others, after=removed), CHANGE_S)
-        added = build.add(node, steps.AddLearnerParams(removed=removed), CHANGE_S)
+            build.add(source, DisarmAlarms.Params(members=member.others, after=removed), CHANGE_S)
+        added = build.add(node, steps.AddLearner.Params(removed=removed), CHANGE_S)
         if service:
-            build.add(node, steps.JoinByUnitParams(added=added), FILE_S)
+            build.add(node, steps.JoinByUnit.Params(added=added), FILE_S)
         else:
-            build.add(node, steps.UpdateManifestParams(stopped=stopped, added=added), FILE_S)
-        build.add(node, steps.StartMemberParams(names=("etcd",), aside=aside), START_S)
-    build.add(node, steps.PromoteLearnerParams(), SYNC_S)
+            build.add(node, steps.UpdateManifest.Params(stopped=stopped, added=added), FILE_S)
+        build.add(node, steps.StartMember.Params(names=("etcd",), aside=aside), START_S)
+    build.add(node, steps.PromoteLearner.Params(), SYNC_S)
     if service:
-        build.add(node, steps.RemoveJoinFilesParams(), FILE_S)
-    build.add(member.others[0], steps.MemberQuorumParams(members=everyone, revision=0, lost=lost), QUORUM_S)
+        build.add(node, steps.RemoveJoinFiles.Params(), FILE_S)
+    build.add(member.others[0], steps.WaitForMemberQuorum.Params(members=everyone, revision=0, lost=lost), QUORUM_S)
     if stops:
-        build.add(node, steps.StartMemberParams(names=stops[:1], aside=""), START_S)
+        build.add(node, steps.StartMember.Params(names=stops[:1], aside=""), START_S)
         build.add(node, gate(servers, "api"), GATE_S)
     if stops[1:]:
-        build.add(node, steps.StartMemberParams(names=stops[1:], aside=""), START_S)
+        build.add(node, steps.StartMember.Params(names=stops[1:], aside=""), START_S)
     for last in (gate(servers, "api"),) if lost else last_gates(servers, everyone):
         build.add(node, last, GATE_S)
-    build.add(source, TidyParams(), FILE_S)
+    build.add(source, TidyHost.Params(), FILE_S)
     return build.plan(KIND, f"replace the etcd member on {node}")
 
 
@@ -98,7 +98,7 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
 
     If the journal does not show it, the first step asks etcd.
     """
-    stopped = [step for step in plan.steps_of(steps.StopMemberParams) if step.id in previous]
+    stopped = [step for step in plan.steps_of(steps.StopMember.Params) if step.id in previous]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
         return Plan("release", f"release {run}", ())
@@ -109,31 +109,31 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
             remedy=f"complete the run: {suggest.orchestrator('resume', run)}",
         )
     build = _Build(member, of_run=run)
-    build.add(node, steps.ListedMemberParams(), FILE_S)
-    if any(step.id in previous for step in plan.steps_of(steps.SetDataAsideParams)):
-        build.add(node, steps.MemberDataBackParams(), SWAP_S)
-    build.add(node, steps.ReturnStaticPodsParams(names=names), START_S)
-    build.add(next(plan.steps_of(SnapshotParams)).node, TidyParams(), FILE_S)
+    build.add(node, steps.RequireListedMember.Params(), FILE_S)
+    if any(step.id in previous for step in plan.steps_of(steps.SetDataAside.Params)):
+        build.add(node, steps.PutMemberDataBack.Params(), SWAP_S)
+    build.add(node, steps.ReturnStaticPods.Params(names=names), START_S)
+    build.add(next(plan.steps_of(TakeSnapshot.Params)).node, TidyHost.Params(), FILE_S)
     return build.plan("release", f"release {run}")
 
 
 def _has_changed_members(plan: Plan, previous: Previous) -> bool:
     """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
-    was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearnerParams))
-    return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMemberParams))
+    was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearner.Params))
+    return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMember.Params))
 
 
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the new member."""
     node, member = _member(plan)
     build = _Build(member)
-    if any(plan.steps_of(steps.SetDataAsideParams)):
-        build.add(node, steps.ForgetMemberDataParams(), SWAP_S)
+    if any(plan.steps_of(steps.SetDataAside.Params)):
+        build.add(node, steps.ForgetMemberData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
 
 def _member(plan: Plan) -> tuple[str, MemberParams]:
-    step = next(plan.steps_of(steps.PromoteLearnerParams))
+    step = next(plan.steps_of(steps.PromoteLearner.Params))
     return step.node, step.params
 
 

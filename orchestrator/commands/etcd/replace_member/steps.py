@@ -6,21 +6,26 @@ list comes from the other members, because the old one may respond as a cluster 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.commands.etcd.restore.steps import QuorumParams, WaitForQuorum
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.commands.etcd.restore.steps import WaitForQuorum
+from orchestrator.engine.actions import StepContext
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.components import static_pod_steps as static_pods
+from orchestrator.maintenance.components.static_pod_steps import Arguments, StaticPodFacts
 from orchestrator.maintenance.etcd.member_changes import (
+    MemberListFacts,
     MemberListStep,
     MemberParams,
     change_members,
+    read_member_list,
     without_quorum,
 )
 from orchestrator.maintenance.etcd.members import RAFT_LAG
@@ -38,238 +43,237 @@ MEMBER_HOST = define("member", script(__file__, "describe_member.sh"), 30.0)
 FILE_S = 30.0
 
 
+class MemberHostFacts(StaticPodFacts, frozen=True, kw_only=True):
+    """The host of a member that is being replaced."""
+
+    there: bool = False  # the data directory exists
+    manifest: str = ""  # the text of etcd.yaml
+    place: list[str] = []  # its path, mode and owner
+    lacks: list[str] = []  # what the member needs, but the host does not have
+    joins: str = ""  # the `--initial-cluster` in the drop-in of etcd's unit
+    listed: MemberListFacts = msgspec.field(default_factory=MemberListFacts)  # only read by the steps that need it
+
+
+def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
+    answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
+    if "whole" not in answer:
+        raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
+    manifest = answer.get("etcd", [])
+    return MemberHostFacts(
+        **msgspec.structs.asdict(static_pods.parse_static_pods(answer)),
+        there="there" in answer,
+        manifest=manifest[0].text if manifest else "",
+        place=list(manifest[0].words) if manifest else [],
+        lacks=sorted({section.words[0] for section in answer.get("lacks", ())}),
+        joins=answer.text("joins"),
+    )
+
+
 class MemberHostStep(static_pods.HostStep):
     undo_hint = ""
 
-    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
-        if "whole" not in answer:
-            raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
-        manifest = answer.get("etcd", [])
-        return {
-            **static_pods.parse_static_pods(answer),
-            "there": "there" in answer,
-            "manifest": manifest[0].text if manifest else "",
-            "place": list(manifest[0].words) if manifest else [],
-            "lacks": sorted({section.words[0] for section in answer.get("lacks", ())}),
-            "joins": answer.text("joins"),
-        }
-
-
-class MemberQuorumParams(QuorumParams, frozen=True):
-    ACTION = "member.quorum"
-    LOCK = "api"
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
+        return read_member_host(reader, step)
 
 
 class WaitForMemberQuorum(WaitForQuorum):
     """Wait until every member responds, except those that are lost."""
 
-    params = MemberQuorumParams
+    name = "member.quorum"
+    label = "wait for all etcd members"
 
-
-class StopMemberParams(MemberParams, frozen=True):
-    ACTION = "member.stop"
-
-    names: tuple[str, ...]
-    by_kubelet: bool = False
-    back: bool = False
+    class Params(WaitForQuorum.Params, frozen=True):
+        LOCK = "api"
 
 
 class StopMember(MemberHostStep, static_pods.StopStaticPods):
-    params = StopMemberParams
+    name = "member.stop"
+    label = "stop components"
     undo_hint = static_pods.HostStep.undo_hint
 
-
-class SetDataAsideParams(MemberParams, frozen=True):
-    ACTION = "member.aside"
-
-    stopped: str  # the id of the step that stopped etcd
+    class Params(MemberParams, frozen=True):
+        names: tuple[str, ...]
+        by_kubelet: bool = False
+        back: bool = False
 
 
 class SetDataAside(MemberHostStep):
     """Move the old member's data aside, and leave an empty directory in its place."""
 
-    params = SetDataAsideParams
+    name = "member.aside"
+    label = "move the old data aside"
     shell = script(__file__, "set_data_aside.sh")
 
-    def decide(self, facts: Facts, step: Step[SetDataAsideParams], previous: Previous) -> Decision:
-        if facts["there"] and not facts["member"] and (facts["before"] or previous):
-            return Done("the old data was moved aside" if facts["before"] else "there is no old data")
+    class Params(MemberParams, frozen=True):
+        stopped: str  # the id of the step that stopped etcd
+
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.there and not facts.member and (facts.before or previous):
+            return Done("the old data was moved aside" if facts.before else "there is no old data")
         return static_pods.needed_unless_running(
             facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
         )
 
 
-class RemoveMemberParams(MemberParams, frozen=True):
-    ACTION = "member.remove"
-
-    stopped: str  # the id of the step that stopped etcd
-
-
 class RemoveMember(MemberListStep):
     """Remove the members that were listed as the node's when the plan was made."""
 
-    params = RemoveMemberParams
+    name = "member.remove"
+    label = "remove the old member"
 
-    def probe(self, reader: ClusterReader, step: Step[RemoveMemberParams]) -> Facts:
-        host = MemberHostStep().probe(reader, step)
-        return {**super().probe(reader, step), "runs": "etcd" in host["processes"] or "etcd" in host["manifests"]}
+    class Params(MemberParams, frozen=True):
+        stopped: str  # the id of the step that stopped etcd
 
-    def decide(self, facts: Facts, step: Step[RemoveMemberParams], previous: Previous) -> Decision:
+    class Facts(MemberListFacts, frozen=True, kw_only=True):
+        runs: bool = False  # etcd is running on the node, or may start
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        host = read_member_host(reader, step)
+        runs = "etcd" in host.processes or "etcd" in host.manifests
+        return self.Facts(**msgspec.structs.asdict(read_member_list(reader, step)), runs=runs)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
         if blocked := without_quorum(facts):
             return blocked
-        if not facts["old"]:
+        if not facts.old:
             return Done("already removed from the etcd cluster")
-        if facts["lacking"]:
-            return Blocked("; ".join(facts["lacking"]), str(suggest.orchestrator("etcd status")))
-        then = f"remove member {', '.join(facts['old'])}"
-        if facts["runs"]:
+        if facts.lacking:
+            return Blocked("; ".join(facts.lacking), str(suggest.orchestrator("etcd status")))
+        then = f"remove member {', '.join(facts.old)}"
+        if facts.runs:
             return Blocked(f"{step.node}: etcd is running", "resume the run", until=step.params.stopped, then=then)
         return Needed(then, again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[RemoveMemberParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Remove them, after a last check: the facts may be a second or two old."""
-        for name in (step.node, *step.params.others):
-            writer.host(name)
+        drop_cached_facts(writer, step.node, *step.params.others)
         facts = self.probe(writer, step)
         decision = self.decide(facts, step, {})
         if isinstance(decision, Blocked):
             raise Refused(decision.why, remedy=decision.remedy)
-        for member in facts["old"]:
+        for member in facts.old:
             change_members(writer, step, facts, run, "remove", member)
-
-
-class AddLearnerParams(MemberParams, frozen=True):
-    ACTION = "member.add"
-
-    removed: str  # the id of the step that removed the old member
 
 
 class AddLearner(MemberListStep):
     """Add a member with the node's peer URL, as a learner."""
 
-    params = AddLearnerParams
+    name = "member.add"
+    label = "add a learner"
 
-    def decide(self, facts: Facts, step: Step[AddLearnerParams], previous: Previous) -> Decision:
+    class Params(MemberParams, frozen=True):
+        removed: str  # the id of the step that removed the old member
+
+    def decide(self, facts: MemberListFacts, step: Step[Params], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
-        if facts["new"]:
-            return Done(f"member {facts['new']} is listed")
+        if facts.new:
+            return Done(f"member {facts.new} is listed")
         then = f"add a learner for {step.node}"
-        if facts["old"]:
-            why = f"member {', '.join(facts['old'])} is still listed"
+        if facts.old:
+            why = f"member {', '.join(facts.old)} is still listed"
             return Blocked(why, "resume the run", until=step.params.removed, then=then)
         return Needed(then, again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[AddLearnerParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
         urls = ",".join(step.params.peers)
         change_members(writer, step, facts, run, "add", step.params.member, "--learner", f"--peer-urls={urls}")
-
-
-class UpdateManifestParams(MemberParams, frozen=True):
-    ACTION = "member.manifest"
-
-    stopped: str  # the id of the step that stopped etcd
-    added: str  # the id of the step that added the new member
 
 
 class UpdateManifest(MemberHostStep):
     """Change etcd.yaml so that the member joins the others. A copy of the old manifest is kept next to it."""
 
-    params = UpdateManifestParams
+    name = "member.manifest"
+    label = "update etcd.yaml"
     shell = script(__file__, "copy_manifest.sh")
 
-    def probe(self, reader: ClusterReader, step: Step[UpdateManifestParams]) -> Facts:
-        return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
+    class Params(MemberParams, frozen=True):
+        stopped: str  # the id of the step that stopped etcd
+        added: str  # the id of the step that added the new member
 
-    def decide(self, facts: Facts, step: Step[UpdateManifestParams], previous: Previous) -> Decision:
-        if blocked := without_quorum(facts):
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
+        return msgspec.structs.replace(read_member_host(reader, step), listed=read_member_list(reader, step))
+
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts.listed):
             return blocked
-        if not facts["manifest"]:
+        if not facts.manifest:
             return Blocked(f"{step.node} has no etcd.yaml", f"look in /etc/kubernetes/orchestrator-* on {step.node}")
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
-        if not facts["new"]:
+        if not facts.listed.new:
             why = f"{step.node} is not in the member list"
             return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        if previous and joins(facts["manifest"], facts["cluster"]):
+        if previous and joins(facts.manifest, facts.listed.cluster):
             return Done("etcd.yaml lists all members")
-        if "etcd" in facts["manifests"]:
+        if "etcd" in facts.manifests:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
             return Blocked(why, "resume the run, which stops etcd first", until=step.params.stopped, then=then)
         return Needed(then)
 
-    def apply(self, writer: ClusterWriter, step: Step[UpdateManifestParams], facts: Facts, run: StepContext) -> None:
-        path, mode, owner = facts["place"]
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts, run: StepContext) -> None:
+        path, mode, owner = facts.place
         host = writer.host(step.node)
-        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts["cluster"])
+        text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.listed.cluster)
         super().apply(writer, step, facts, run)
         host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
-        writer.host(step.node)
-
-
-class JoinByUnitParams(MemberParams, frozen=True):
-    ACTION = "member.join"
-
-    added: str  # the id of the step that added the new member
+        drop_cached_facts(writer, step.node)
 
 
 class JoinByUnit(MemberHostStep):
     """Give etcd's unit a drop-in, so that the member joins the others."""
 
-    params = JoinByUnitParams
+    name = "member.join"
+    label = "add a systemd drop-in"
     shell = script(__file__, "join_by_unit.sh")
 
-    def probe(self, reader: ClusterReader, step: Step[JoinByUnitParams]) -> Facts:
-        return {**super().probe(reader, step), **MemberListStep().probe(reader, step)}
+    class Params(MemberParams, frozen=True):
+        added: str  # the id of the step that added the new member
 
-    def decide(self, facts: Facts, step: Step[JoinByUnitParams], previous: Previous) -> Decision:
-        if blocked := without_quorum(facts):
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
+        return msgspec.structs.replace(read_member_host(reader, step), listed=read_member_list(reader, step))
+
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        if blocked := without_quorum(facts.listed):
             return blocked
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
-        if not facts["new"]:
+        if not facts.listed.new:
             why = f"{step.node} is not in the member list"
             return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        return Done("a drop-in lists all members") if previous and facts["joins"] == facts["cluster"] else Needed(then)
+        return Done("a drop-in lists all members") if previous and facts.joins == facts.listed.cluster else Needed(then)
 
-    def words(self, step: Step[JoinByUnitParams], facts: Facts) -> Sequence[str]:
-        return [facts["cluster"]]
-
-
-class RemoveJoinFilesParams(MemberParams, frozen=True):
-    ACTION = "member.joined"
+    def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
+        return {"cluster": facts.listed.cluster}
 
 
 class RemoveJoinFiles(MemberHostStep):
     """Remove the drop-in again. The member keeps running: it has its data now."""
 
-    params = RemoveJoinFilesParams
+    name = "member.joined"
+    label = "remove the drop-in"
     shell = script(__file__, "remove_join_files.sh")
 
-    def decide(self, facts: Facts, step: Step[RemoveJoinFilesParams], previous: Previous) -> Decision:
-        return Needed("the member no longer needs it") if facts["joins"] or not previous else Done("no drop-in is left")
+    class Params(MemberParams, frozen=True):
+        """No parameters."""
 
-
-class StartMemberParams(MemberParams, frozen=True):
-    ACTION = "member.start"
-
-    names: tuple[str, ...]  # static pods
-    aside: str  # the id of the step that set the data aside; "" for the other static pods
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("the member no longer needs it") if facts.joins or not previous else Done("no drop-in is left")
 
 
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
-    params = StartMemberParams
+    name = "member.start"
+    label = "start components"
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+    class Params(MemberParams, frozen=True):
+        names: tuple[str, ...]  # static pods
+        aside: str  # the id of the step that set the data aside; "" for the other static pods
+
+    def decide(self, facts: StaticPodFacts, step: Step[Any], previous: Previous) -> Decision:
         """Blocked if the new member would find data."""
-        if previous and step.params.aside and facts["member"] and "etcd" not in facts["manifests"]:
+        if previous and step.params.aside and facts.member and "etcd" not in facts.manifests:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
             return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
         return super().decide(facts, step, previous)
-
-
-class PromoteLearnerParams(MemberParams, frozen=True):
-    ACTION = "member.promote"
 
 
 class PromoteLearner(MemberListStep):
@@ -278,111 +282,111 @@ class PromoteLearner(MemberListStep):
     # Source: etcd's documentation, "Learner": etcd allows it once the learner has 90 % of the leader's log. With a long
     # log, the rest is a lot, so this step waits until the learner is as close as a healthy follower.
 
-    params = PromoteLearnerParams
+    name = "member.promote"
+    label = "promote the learner"
 
-    def decide(self, facts: Facts, step: Step[PromoteLearnerParams], previous: Previous) -> Decision:
+    class Params(MemberParams, frozen=True):
+        """No parameters."""
+
+    def decide(self, facts: MemberListFacts, step: Step[Params], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
-        if facts["votes"]:
-            return Done(f"member {facts['new']} votes")
+        if facts.votes:
+            return Done(f"member {facts.new} votes")
         if not previous:
             return Needed("once the new member is in sync")
-        if not facts["new"]:
+        if not facts.new:
             return Blocked(
                 f"{step.node} is not in the member list", "somebody removed it: undo the run, and start again"
             )
         why = "promote it to a voter"
-        if facts["behind"] is None:
+        if facts.behind is None:
             unit = dict(word.split("=", 1) for word in step.params.units).get("etcd")
             log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
             why = f"the new member does not respond: check {log} on {step.node}"
-        elif facts["behind"] > RAFT_LAG:
-            why = f"the new member is {facts['behind']} entries behind"
+        elif facts.behind > RAFT_LAG:
+            why = f"the new member is {facts.behind} entries behind"
         return Needed(why, again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[PromoteLearnerParams], facts: Facts, run: StepContext) -> None:
-        if facts["new"] and facts["behind"] is not None and facts["behind"] <= RAFT_LAG:
-            change_members(writer, step, facts, run, "promote", facts["new"])
-        writer.host(step.node)
-        writer.host(facts["speaker"])
-
-
-class ListedMemberParams(MemberParams, frozen=True):
-    ACTION = "member.listed"
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
+        if facts.new and facts.behind is not None and facts.behind <= RAFT_LAG:
+            change_members(writer, step, facts, run, "promote", facts.new)
+        drop_cached_facts(writer, step.node, facts.speaker)
 
 
 class RequireListedMember(MemberListStep):
     """Check that the list of members has not changed, so that the old member can start again."""
 
-    params = ListedMemberParams
+    name = "member.listed"
+    label = "check the member list"
 
-    def decide(self, facts: Facts, step: Step[ListedMemberParams], previous: Previous) -> Decision:
+    class Params(MemberParams, frozen=True):
+        """No parameters."""
+
+    def decide(self, facts: MemberListFacts, step: Step[Params], previous: Previous) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
-        removed = [member for member in step.params.old if member not in facts["old"]]
-        if removed or facts["new"]:
-            change = f"member {', '.join(removed)} was removed" if removed else f"member {facts['new']} was added"
+        removed = [member for member in step.params.old if member not in facts.old]
+        if removed or facts.new:
+            change = f"member {', '.join(removed)} was removed" if removed else f"member {facts.new} was added"
             return Blocked(
                 f"{change}: the old data on {step.node} no longer belongs to a member, so it cannot be used again",
                 f"this run can only be completed: {suggest.orchestrator('resume', step.params.of_run)}",
             )
         return Done("the list of members has not changed")
 
-    def apply(self, writer: ClusterWriter, step: Step[ListedMemberParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
         """Do nothing: this step is Done or Blocked."""
 
 
-class MemberDataBackParams(MemberParams, frozen=True):
-    ACTION = "member.back"
-
-
 class PutMemberDataBack(MemberHostStep):
-    params = MemberDataBackParams
+    name = "member.back"
+    label = "put the old data back"
     shell = script(__file__, "put_data_back.sh")
 
-    def decide(self, facts: Facts, step: Step[MemberDataBackParams], previous: Previous) -> Decision:
-        if not facts["before"]:
+    class Params(MemberParams, frozen=True):
+        """No parameters."""
+
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.before:
             return Done("the old data is in place")
         return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
-
-
-class ReturnStaticPodsParams(MemberParams, frozen=True):
-    ACTION = "member.return"
-
-    names: tuple[str, ...]
 
 
 class ReturnStaticPods(MemberHostStep):
     """Move manifests back into the kubelet's directory. Static pods that did not run before need not run now."""
 
-    params = ReturnStaticPodsParams
+    name = "member.return"
+    label = "start components"
     shell = script(__file__, "return_static_pods.sh")
 
-    def decide(self, facts: Facts, step: Step[ReturnStaticPodsParams], previous: Previous) -> Decision:
-        waiting = [name for name in step.params.names if name in facts["aside"]]
+    class Params(MemberParams, frozen=True):
+        names: tuple[str, ...]
+
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        waiting = [name for name in step.params.names if name in facts.aside]
         returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
-        if not waiting and facts["halted"]:
+        if not waiting and facts.halted:
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(returned)
 
-    def words(self, step: Step[ReturnStaticPodsParams], facts: Facts) -> Sequence[str]:
-        return step.params.names
-
-
-class ForgetMemberDataParams(MemberParams, frozen=True):
-    ACTION = "member.forget"
-    CONFIRMED = True
+    def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
+        return {"names": step.params.names}
 
 
 class ForgetMemberData(MemberHostStep):
     """Delete the old data, for `etcd cleanup`."""
 
-    params = ForgetMemberDataParams
+    name = "member.forget"
+    label = "delete the old data"
     shell = script(__file__, "delete_old_data.sh")
 
-    def decide(self, facts: Facts, step: Step[ForgetMemberDataParams], previous: Previous) -> Decision:
-        if not facts["before"]:
+    class Params(MemberParams, frozen=True):
+        CONFIRMED = True
+
+    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.before:
             return Done("there is no old data")
-        if "etcd" not in facts["processes"]:
+        if "etcd" not in facts.processes:
             return Blocked(f"{step.node}: etcd is not running", str(suggest.orchestrator("etcd status")))
-        return Needed(f"delete the old data ({size(facts['before_bytes'])})")
+        return Needed(f"delete the old data ({size(facts.before_bytes)})")

@@ -3,6 +3,7 @@
 # plan's checksum is compared with a copy that nobody else can change.
 . ./maintenance/components/etcd_data.sh
 # shellcheck disable=SC2174  # the parent directory exists
+# Parameters: manifests...
 mkdir -p -m 700 "$aside"
 while [ "$#" -gt 0 ]; do
   name=$1 sha256=$2 path=$3; shift 3

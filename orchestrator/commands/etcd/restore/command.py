@@ -31,9 +31,9 @@ from orchestrator.commands.etcd.restore.hosts import (
     refuse_hosts_of_other_cluster,
     skip_hint,
 )
-from orchestrator.commands.etcd.restore.kubeadm_version import plan_version
+from orchestrator.commands.etcd.restore.kubeadm_version_steps import plan_version
 from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_warnings, refuse_other_cluster
-from orchestrator.commands.etcd.restore.steps import CompareParams, QuorumParams, StageParams
+from orchestrator.commands.etcd.restore.steps import CompareStates, StageData, WaitForQuorum
 from orchestrator.commands.etcd.restore.summary import restore_summary
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
@@ -42,8 +42,8 @@ from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory, open_verified
+from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.backups.steps import STAGING, staged_files
-from orchestrator.maintenance.backups.take_snapshot import recorded_hosts
 from orchestrator.maintenance.components.static_pod_steps import RESTORE, SERVERS
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
@@ -146,7 +146,7 @@ def prepare(
         warnings += about_version
         bump = _revision_bump(hosts, snapshot, _highest_restored_revision(app))
         source = _healthiest(hosts)
-        restored = StageParams(
+        restored = StageData.Params(
             plan=name,
             cluster_name=_cluster_name(reader, record, configuration, api_answers=api_answers),
             file=file,
@@ -156,7 +156,7 @@ def prepare(
             trailer=verified.trailer,
             target=options.target,
         )
-        comparison = CompareParams(
+        comparison = CompareStates.Params(
             before=f"{name}-before.db" if source else "",
             file=file,
             trailer=verified.trailer,
@@ -202,7 +202,7 @@ def _revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, restored_b
 
 def _highest_restored_revision(app: Connection) -> int:
     """Return the highest revision that a restore from this machine gave the cluster; 0 if there was none."""
-    steps = (step for run in runs_on(app.session) for step in run.plan.steps_of(QuorumParams))
+    steps = (step for run in runs_on(app.session) for step in run.plan.steps_of(WaitForQuorum.Params))
     return max((step.params.revision for step in steps), default=0)
 
 

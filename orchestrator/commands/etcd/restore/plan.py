@@ -9,20 +9,20 @@ import msgspec
 
 from orchestrator.cluster.facts.kubeadm import DATA
 from orchestrator.commands.etcd.restore import steps
-from orchestrator.commands.etcd.restore.kubeadm_version import KubeadmVersionParams
-from orchestrator.engine.plan import P, Params, Plan, PlanBuilder, Previous, Step
-from orchestrator.maintenance.backups.steps import UnstageParams
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
+from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step, StepParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.backups.steps import UnstageFiles
 from orchestrator.maintenance.components.static_pod_steps import (
     SERVERS,
     ControlPlane,
     HostParams,
-    StartParams,
-    StopParams,
+    StartStaticPods,
+    StopStaticPods,
 )
 from orchestrator.maintenance.etcd.hosts import MovedManifest
-from orchestrator.maintenance.health.health_gate import GateParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.maintenance.storage.records import RecordedHost
 
 KIND = "restore"
@@ -42,14 +42,14 @@ RAISED = 1_000_000_000
 
 def restore(
     planes: Sequence[ControlPlane],
-    restored: steps.StageParams,
-    comparison: steps.CompareParams,
+    restored: steps.StageData.Params,
+    comparison: steps.CompareStates.Params,
     *,
     revision: int,
     source: str = "",
     hosts: tuple[RecordedHost, ...] = (),
     moved: Mapping[str, Sequence[MovedManifest]] | None = None,
-    version: KubeadmVersionParams | None = None,
+    version: KeepKubeadmVersion.Params | None = None,
 ) -> Plan:
     """Build the plan of a restore. All control plane nodes finish a step before the next one begins.
 
@@ -65,17 +65,19 @@ def restore(
 
     if source:
         servers = () if source in build.servers else build.servers
-        before = SnapshotParams(file=comparison.before, reason="pre-restore", hosts=hosts, control_planes=servers)
+        before = TakeSnapshot.Params(file=comparison.before, reason="pre-restore", hosts=hosts, control_planes=servers)
         build.add(source, before, STAGE_S)
     # Before every other change: an undo starts all components, and needs their manifests.
     build.collect_manifests(moved or {})
     build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` next to the live data, while etcd is still up
     build.stop_all()  # API servers and their clients, then etcd
-    build.on_members(lambda plane: steps.SwapParams(stopped=build.latest(plane.name, StopParams)), SWAP_S)
+    build.on_members(
+        lambda plane: steps.SwapData.Params(stopped=build.latest(plane.name, StopStaticPods.Params)), SWAP_S
+    )
     build.start_all(revision)  # etcd, API servers, their clients
     # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
     if len(places) == 1 and places != {DATA} and not any(plane.units for plane in planes):
-        build.on_first(steps.DataDirParams(path=places.pop()), FILE_S)
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=places.pop()), FILE_S)
     if version:
         build.add(build.servers[0], version, FILE_S)
     build.on_first(comparison, STAGE_S)
@@ -96,7 +98,7 @@ class ControlPlaneBuilder(PlanBuilder):
         lanes = []
         for node, manifests in moved.items():
             if manifests:
-                params = steps.CollectManifestsParams(tuple((m.component, m.sha256, m.path) for m in manifests))
+                params = steps.CollectManifests.Params(tuple((m.component, m.sha256, m.path) for m in manifests))
                 lanes.append([self.step(node, params, FILE_S)])
         if lanes:
             self.wave(*lanes)
@@ -105,37 +107,37 @@ class ControlPlaneBuilder(PlanBuilder):
         """Stop etcd's clients, then etcd. With `back`, only on hosts that have old data to put back."""
         # A host without a member has no old data to decide by.
         self._on_hosts_of(
-            SERVERS, lambda p, names: StopParams(names=names, back=back and p.name in self.members), STOP_S
+            SERVERS, lambda p, names: StopStaticPods.Params(names=names, back=back and p.name in self.members), STOP_S
         )
-        self.on_members(StopParams(names=("etcd",), back=back), STOP_S)
+        self.on_members(StopStaticPods.Params(names=("etcd",), back=back), STOP_S)
 
     def start_all(self, revision: int) -> None:
         """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
-        self.on_members(StartParams(names=("etcd",)), START_S)
-        self.on_first(steps.QuorumParams(members=self.members, revision=revision), QUORUM_S)
-        self._on_hosts_of(SERVERS[:1], lambda _, names: StartParams(names=names), START_S)
+        self.on_members(StartStaticPods.Params(names=("etcd",)), START_S)
+        self.on_first(steps.WaitForQuorum.Params(members=self.members, revision=revision), QUORUM_S)
+        self._on_hosts_of(SERVERS[:1], lambda _, names: StartStaticPods.Params(names=names), START_S)
         self.add(self.servers[0], gate(self.servers, "api"), GATE_S)
-        self._on_hosts_of(SERVERS[1:], lambda _, names: StartParams(names=names), START_S)
+        self._on_hosts_of(SERVERS[1:], lambda _, names: StartStaticPods.Params(names=names), START_S)
         for params in last_gates(self.servers, self.members):
             self.add(params.control_planes[0], params, GATE_S)
 
     def clean_up(self) -> None:
-        self.on_members(TidyParams(), FILE_S)
-        self.on_first(UnstageParams(), FILE_S)
+        self.on_members(TidyHost.Params(), FILE_S)
+        self.on_first(UnstageFiles.Params(), FILE_S)
 
-    def on_members(self, params: Params | Callable[[ControlPlane], Params], timeout_s: float) -> None:
+    def on_members(self, params: StepParams | Callable[[ControlPlane], StepParams], timeout_s: float) -> None:
         planes = [self._planes[name] for name in self.members]
         self.wave(*([self.step(p.name, params(p) if callable(params) else params, timeout_s)] for p in planes))
 
     def _on_hosts_of(
-        self, components: Sequence[str], params: Callable[[ControlPlane, tuple[str, ...]], Params], timeout_s: float
+        self, components: Sequence[str], params: Callable[[ControlPlane, tuple[str, ...]], StepParams], timeout_s: float
     ) -> None:
         """Add a wave of the hosts that have some of these components. `params` gets each host with those it has."""
         own = ((p, tuple(name for name in components if name in p.components)) for p in self._planes.values())
         if lanes := [[self.step(plane.name, params(plane, names), timeout_s)] for plane, names in own if names]:
             self.wave(*lanes)
 
-    def on_first(self, params: Params, timeout_s: float) -> None:
+    def on_first(self, params: StepParams, timeout_s: float) -> None:
         self.add(self.members[0], params, timeout_s)
 
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
@@ -154,19 +156,19 @@ class ControlPlaneBuilder(PlanBuilder):
         return super().step(node, params, timeout_s, mark or _components_mark(params))
 
 
-def _components_mark(params: Params) -> str:
+def _components_mark(params: StepParams) -> str:
     """Return the mark that makes the screen show which components a step stops or starts."""
-    if isinstance(params, StopParams | StartParams) and params.ACTION.startswith("restore."):
+    if isinstance(params, StopStaticPods.Params | StartStaticPods.Params) and params.ACTION.startswith("restore."):
         return ":" + ",".join(params.names)
     return ""
 
 
-def gate(names: Iterable[str], *checks: str) -> GateParams:
+def gate(names: Iterable[str], *checks: str) -> HealthGate.Params:
     """Return a health check for these control plane nodes, without a baseline or a version."""
-    return GateParams(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, noted="")
+    return HealthGate.Params(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, noted="")
 
 
-def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[GateParams, ...]:
+def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[HealthGate.Params, ...]:
     """Return the health checks for these API server and etcd hosts: a single one if they are the same hosts."""
     if set(servers) == set(members):
         return (gate(members, "api", "etcd"),)
@@ -180,7 +182,7 @@ def initial_cluster(planes: Iterable[ControlPlane]) -> str:
 
 def begun(plan: Plan, previous: Previous) -> bool:
     """Return whether etcd was started on the restored data. Until then, a failed restore is undone automatically."""
-    return any(step.id in previous for step in plan.steps_of(StartParams) if "etcd" in step.params.names)
+    return any(step.id in previous for step in plan.steps_of(StartStaticPods.Params) if "etcd" in step.params.names)
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
@@ -189,32 +191,34 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
         return Plan("release", f"release {run}", ())
     planes, first = _restored(plan)
     build = ControlPlaneBuilder(first.plan, planes, target=first.target, of_run=run)
-    source = next((s.node for s in plan.steps_of(SnapshotParams)), "")
+    source = next((s.node for s in plan.steps_of(TakeSnapshot.Params)), "")
     served = begun(plan, previous)
     # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
     raised = served and source in {plane.name for plane in planes}
 
     if served:  # until then nobody could delete the old data
-        build.on_members(steps.KeptParams(snapshot=bool(source)), FILE_S)
+        build.on_members(steps.RequireKeptData.Params(snapshot=bool(source)), FILE_S)
     if raised:  # above any revision that clients have seen since; prepared while the restored cluster is still up
         # All copies come from one database: the databases of several members would not form one cluster.
         file = f"{first.file.rpartition('/')[0]}/{first.plan}.old.db"
-        build.add(source, steps.FetchOldDataParams(file=file), STAGE_S)
+        build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
         # If the last revision was unknown, the restored data began that far above their snapshot.
         bump = RAISED + (first.bump if first.bump >= RAISED else 0)
-        copy = steps.RaiseParams(
+        copy = steps.RaiseRevision.Params(
             file=file, cluster=first.cluster, token=f"{first.token}-back", bump=bump, trailer=False
         )
         build.on_members(copy, STAGE_S)
     if served:
         build.stop_all(back=True)
     build.on_members(
-        lambda p: steps.PutOldDataBackParams(stopped=build.latest(p.name, StopParams), raised=raised, served=served),
+        lambda p: steps.PutOldDataBack.Params(
+            stopped=build.latest(p.name, StopStaticPods.Params), raised=raised, served=served
+        ),
         SWAP_S,
     )
     build.start_all(0)
     if first.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
-        build.on_first(steps.DataDirParams(path=first.data), FILE_S)
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=first.data), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
 
@@ -223,14 +227,14 @@ def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
     planes, first = _restored(plan)
     build = ControlPlaneBuilder(first.plan, planes, target=first.target)
-    build.on_members(steps.ForgetParams(), SWAP_S)
+    build.on_members(steps.ForgetOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
 
-def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageParams]:
+def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
     """Return the control plane nodes of a restore, and how the first of them was restored."""
-    stages = {step.node: step.params for step in plan.steps_of(steps.StageParams)}
-    stops = list(plan.steps_of(StopParams))
+    stages = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
+    stops = list(plan.steps_of(StopStaticPods.Params))
     planes = []
     for node, p in {step.node: step.params for step in stops}.items():
         member = (stages[node].name, stages[node].peer) if node in stages else ("", "")

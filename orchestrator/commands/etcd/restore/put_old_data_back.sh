@@ -4,6 +4,7 @@
 # the copy exists until it is in place. Data that etcd has run on is kept, whoever started etcd. Data that is only a copy
 # of the snapshot becomes the staged copy again, and is deleted.
 . ./maintenance/components/etcd_data.sh; . ./commands/etcd/flush_moves.sh
+# Parameters: raised served
 raised=$1 served=$2
 # If the data was not swapped yet, only the restored copy is deleted.
 if [ -e "$kept" ] || [ -e "$before" ]; then none etcd kube-apiserver; fi

@@ -2,6 +2,7 @@
 # The data is restored next to the live data while etcd is up, so that only the swap causes downtime. etcd's own tool is
 # used, and is kept: while etcd is stopped, there is no process to copy it from.
 . ./maintenance/components/etcd_data.sh; . ./maintenance/etcd/member_tools.sh; . ./maintenance/etcd/restore_snapshot.sh
+# Parameters: purpose snapshot name peer cluster token bump trailer
 purpose=$1 snapshot=$2
 if [ "$purpose" = raise ]; then stage=$back target=; fi
 at_exit packed

@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 
 from orchestrator.accepting import shown_name
 from orchestrator.commands.etcd.restore.snapshot_time import last_heartbeat
-from orchestrator.commands.etcd.restore.steps import CompareParams
+from orchestrator.commands.etcd.restore.steps import CompareStates
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.storage.records import Record
 from orchestrator.output.text import ago
 
@@ -19,14 +19,14 @@ _DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"
 
 def restore_summary(plan: Plan, verified: VerifiedSnapshot, *, accepted: Collection[str], now: float) -> str:
     """Describe a restore: which snapshot, what is lost, and what happens in which order."""
-    params = next(plan.steps_of(CompareParams)).params
+    params = next(plan.steps_of(CompareStates.Params)).params
     if verified.record:
         taken = _time(verified.record.at, now)
     elif (heartbeat := last_heartbeat(verified.path, trailer=verified.trailer)) is not None:
         taken = f"about {_time(heartbeat, now)}, judging by its Leases"
     else:
         taken = "unknown"
-    steps = [f"Back up the current state from {step.node}" for step in plan.steps_of(SnapshotParams)]
+    steps = [f"Back up the current state from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
     kept = f"Switch etcd to {params.target}" if params.target else "Replace etcd's data"
     steps += [
         f"Stop the control plane and etcd on {', '.join(sorted(plan.nodes()))}",

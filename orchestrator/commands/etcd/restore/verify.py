@@ -10,16 +10,15 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.restore.checks import RestoredCluster, RestoreFinding, findings, renewed_leases
 from orchestrator.commands.etcd.restore.output import report
 from orchestrator.commands.etcd.restore.steps import (
-    CompareParams,
+    CompareStates,
     ForgetOldData,
-    ForgetParams,
-    StageParams,
+    StageData,
     comparison_path,
 )
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError
-from orchestrator.maintenance.health.health_gate import LEADERS
+from orchestrator.maintenance.health.steps import LEADERS
 from orchestrator.maintenance.snapshots import diff
 from orchestrator.output.run_result import OldDataShape, RestoreReportShape
 
@@ -32,7 +31,7 @@ PAUSE_S = 1.0
 
 def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], None]) -> RestoreReportShape:
     """Report the state after a completed restore. First wait for temporary problems to resolve themselves."""
-    step = next(plan.steps_of(CompareParams), None)
+    step = next(plan.steps_of(CompareStates.Params), None)
     changes = diff.RestoreDiff(unknown="there is no comparison, or `etcd cleanup` has deleted it")
     if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
         changes = diff.decode(path.read_bytes(), str(path))
@@ -44,7 +43,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
 
 def forget(app: Connection, plan: Plan) -> None:
     """Delete the comparison of the restore whose old data this plan deletes."""
-    for name in {s.params.plan for s in plan.steps_of(ForgetParams)}:
+    for name in {s.params.plan for s in plan.steps_of(ForgetOldData.Params)}:
         comparison_path(app.read_only, name).unlink(missing_ok=True)
 
 
@@ -108,13 +107,13 @@ class _ClusterProbe:
 
 
 def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
-    steps = {s.node: s for s in plan.steps_of(StageParams)}
+    steps = {s.node: s for s in plan.steps_of(StageData.Params)}
 
     def read(node: str) -> OldDataShape:
         try:
             facts = ForgetOldData().probe(app.read_only, steps[node])
         except HostError as err:
             return OldDataShape(node, None, None, str(err))
-        return OldDataShape(node, facts["old"] or None, facts["before_bytes"] if facts["old"] else None, "")
+        return OldDataShape(node, facts.old or None, facts.before_bytes if facts.old else None, "")
 
     return run_all(list(steps), read).values()

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from orchestrator.commands.node.lost.steps import FollowParams, TakeBackParams, TakeOutParams
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous
+from orchestrator.commands.node.lost.steps import Follow, TakeBack, TakeOut
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, read_facts
 
 KIND = "node-lost"
 #: Seconds to ask the machine, and to change the node.
@@ -15,22 +15,22 @@ RETURN_S = 300.0
 def mark_lost(node: str, *, fenced: bool, applications: tuple[str, ...], timeout_s: float | None) -> Plan:
     """Take the node out of service, and wait until its pods and volumes have moved."""
     build = PlanBuilder()
-    build.add(node, TakeOutParams(fenced=fenced), TAINT_S)
-    build.add(node, FollowParams(applications=applications), timeout_s)
+    build.add(node, TakeOut.Params(fenced=fenced), TAINT_S)
+    build.add(node, Follow.Params(applications=applications), timeout_s)
     return build.plan(KIND, f"mark {node} as lost")
 
 
 def return_to_service(node: str) -> Plan:
     """Let a returned node accept pods again."""
     build = PlanBuilder()
-    build.add(node, TakeBackParams(), RETURN_S)
+    build.add(node, TakeBack.Params(), RETURN_S)
     return build.plan("node-found", f"return {node} to service")
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Remove the taint that `run` set."""
     build = PlanBuilder(of_run=run)
-    for step in plan.steps_of(TakeOutParams):
-        if step.id in previous and not previous[step.id]["out"]:
-            build.add(step.node, TakeBackParams(), RETURN_S)
+    for step in plan.steps_of(TakeOut.Params):
+        if step.id in previous and not read_facts(previous[step.id], TakeOut.Facts).out:
+            build.add(step.node, TakeBack.Params(), RETURN_S)
     return build.plan("release", f"release {run}")

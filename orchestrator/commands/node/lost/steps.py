@@ -5,9 +5,18 @@ from __future__ import annotations
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.node.lost.facts import absences, signs_of_life, unready
+from orchestrator.engine.actions import Converge, StepContext, Wait
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE, leaving, out_of_service
 from orchestrator.maintenance.health.reachability import kubelet_problems, read_kubelet
@@ -18,91 +27,98 @@ from orchestrator.output.text import count
 MOST = 5
 
 
-class TakeOutParams(Params, frozen=True):
-    """`fenced`: the operator says that the machine has no power."""
-
-    ACTION = "lost.out"
-    CONFIRMED = True
-
-    fenced: bool = False
-
-
-class TakeOut:
+class TakeOut(Converge):
     """Set the taint that lets Kubernetes move pods and volumes without the machine's kubelet.
 
     If the machine were still running, two machines would write to the same volumes.
     """
 
-    params = TakeOutParams
+    name = "lost.out"
+    label = "set the out-of-service taint"
 
-    def probe(self, reader: ClusterReader, step: Step[TakeOutParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """`fenced`: the operator says that the machine has no power."""
+
+        CONFIRMED = True
+
+        fenced: bool = False
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        out: bool = False  # the node has the taint
+        signs: list[str] = []  # signs that the machine is still running
+        silent: list[str] = []  # what did not respond
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         node = reader.node(step.node)
         if out_of_service(node):
-            return {"out": True, "signs": [], "silent": []}
+            return self.Facts(out=True, signs=[], silent=[])
         answers = run_all((reader.ask_whether_up, reader.ask_kubelet), lambda ask: ask(step.node)).values()
         signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
-        return {"out": False, "signs": list(signs), "silent": [a.text for a in answers if not a.alive]}
+        return self.Facts(out=False, signs=list(signs), silent=[a.text for a in answers if not a.alive])
 
-    def decide(self, facts: Facts, step: Step[TakeOutParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked while anything responds, or until the operator confirms that the power is off."""
         node = step.node
-        if facts["out"]:
+        if facts.out:
             return Done("the taint is set")
-        if facts["signs"]:
+        if facts.signs:
             return Blocked(
                 f"{node} may still be running, and could write to volumes that another machine mounts: "
-                + "; ".join(facts["signs"]),
+                + "; ".join(facts.signs),
                 "turn its power off, wait a minute, and try again\n"
                 f"if the node works, drain it instead: {suggest.orchestrator('drain', node)}",
             )
         if not step.params.fenced:
             return Blocked(
-                f"{node} does not respond ({'; '.join(facts['silent'])}), but it may be running without a network",
+                f"{node} does not respond ({'; '.join(facts.silent)}), but it may be running without a network",
                 "turn its power off, then confirm that: "
                 f"{suggest.orchestrator('node lost', node, '--fenced').keeping_options()}",
             )
         return Needed("the machine does not respond, and is powered off", again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[TakeOutParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         writer.add_taint(writer.node(step.node), OUT_OF_SERVICE)
 
 
-class FollowParams(Params, frozen=True):
-    """The applications with pods on the node, as `Kind namespace/name`."""
-
-    ACTION = "lost.follow"
-
-    applications: tuple[str, ...] = ()
-
-
-class Follow:
+class Follow(Wait):
     """Wait until the node's pods are gone, its volumes are detached, and its workloads are ready elsewhere."""
 
-    params = FollowParams
+    name = "lost.follow"
+    label = "wait for pods and volumes to move"
 
-    def probe(self, reader: ClusterReader, step: Step[FollowParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """The applications with pods on the node, as `Kind namespace/name`."""
+
+        applications: tuple[str, ...] = ()
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        pods: list[str]  # those that are still on the node
+        volumes: list[str]  # those that are still attached
+        unready: list[str]  # the workloads that are not Ready elsewhere yet
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         workloads = reader.workloads() if step.params.applications else ()
         short = any(w.wanted and w.ready < w.wanted for w in workloads)
-        return {
-            "pods": [p.key for p in leaving(reader.pods_on(step.node).pods)],
-            "volumes": list(reader.node(step.node).attached_volumes),
-            "unready": list(unready(step.params.applications, workloads, reader.pods())) if short else [],
-        }
+        return self.Facts(
+            pods=[p.key for p in leaving(reader.pods_on(step.node).pods)],
+            volumes=list(reader.node(step.node).attached_volumes),
+            unready=list(unready(step.params.applications, workloads, reader.pods())) if short else [],
+        )
 
-    def decide(self, facts: Facts, step: Step[FollowParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when nothing is left to move."""
         left = _left(facts)
         return Needed(left) if left else Done("its pods are gone, its volumes are detached, its workloads are ready")
 
-    def apply(self, writer: ClusterWriter, step: Step[FollowParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Change nothing: the control plane moves everything."""
         poll_until_clear(run, lambda: _left(self.probe(writer, step)), step.timeout_s or float("inf"))
 
 
-def _left(facts: Facts) -> str:
+def _left(facts: Follow.Facts) -> str:
     """Describe what has not moved yet; "" if everything has."""
-    parts = [*_some(facts["pods"], "pod"), *_some(facts["volumes"], "attached volume"), *facts["unready"][:MOST]]
+    parts = [*_some(facts.pods, "pod"), *_some(facts.volumes, "attached volume"), *facts.unready[:MOST]]
     return "; ".join(parts)
 
 
@@ -111,44 +127,48 @@ def _some(names: list[str], what: str) -> list[str]:
     return [f"{count(len(names), what)} left ({', '.join(names[:MOST])}{more})"] if names else []
 
 
-class TakeBackParams(Params, frozen=True):
-    """No parameters: the step's node returns to service."""
-
-    ACTION = "lost.back"
-
-
-class TakeBack:
+class TakeBack(Converge):
     """Remove the taint from a returned node, after its kubelet has stopped the pods that were deleted."""
 
-    params = TakeBackParams
+    name = "lost.back"
+    label = "remove the out-of-service taint"
 
-    def probe(self, reader: ClusterReader, step: Step[TakeBackParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """No parameters: the step's node returns to service."""
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        out: bool  # the node has the taint
+        absent: list[str]  # why the node does not count as back
+        starting: bool
+        old: list[str]  # pods that its kubelet runs, although they were deleted
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         node = reader.node(step.node)
         out, absent = out_of_service(node), _absences(reader, node)
-        return {
-            "out": out,
-            "absent": list(absent),
-            "starting": bool(absent) and (not node.lost or reader.ask_whether_up(step.node).alive),
-            "old": _old_pods(reader, step.node) if out and not absent else [],
-        }
+        return self.Facts(
+            out=out,
+            absent=list(absent),
+            starting=bool(absent) and (not node.lost or reader.ask_whether_up(step.node).alive),
+            old=_old_pods(reader, step.node) if out and not absent else [],
+        )
 
-    def decide(self, facts: Facts, step: Step[TakeBackParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
-        if not facts["out"] and (step.params.of_run or not facts["absent"]):
+        if not facts.out and (step.params.of_run or not facts.absent):
             return Done("the taint is not set")
-        if facts["starting"]:
-            return Needed(f"once the node is Ready: {'; '.join(facts['absent'])}", again=True)
-        if facts["absent"]:
+        if facts.starting:
+            return Needed(f"once the node is Ready: {'; '.join(facts.absent)}", again=True)
+        if facts.absent:
             return Blocked(
-                f"{step.node} has not returned: {'; '.join(facts['absent'])}",
+                f"{step.node} has not returned: {'; '.join(facts.absent)}",
                 "start the machine, wait until the node is Ready, and try again\n"
                 f"or remove the node: {suggest.orchestrator('node remove', step.node, '--accept', 'NodeUnreachable')}",
             )
-        if facts["old"]:
-            return Needed(f"once the old pods have stopped: {', '.join(facts['old'][:MOST])}", again=True)
+        if facts.old:
+            return Needed(f"once the old pods have stopped: {', '.join(facts.old[:MOST])}", again=True)
         return Needed("the node has returned, and runs no old pods", again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[TakeBackParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def left() -> str:
             absent = _absences(writer, writer.node(step.node))
             return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))

@@ -18,7 +18,7 @@ from orchestrator.commands.resources.restore import command as restores
 from orchestrator.commands.resources.restore import output as texts
 from orchestrator.commands.resources.restore.records import Records, Result
 from orchestrator.commands.resources.restore.selection import RestoreSelection
-from orchestrator.commands.resources.restore.steps import FinishParams
+from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.storage.encryption import decryptor
 from orchestrator.operations import App, RunOutcome
@@ -99,7 +99,7 @@ def restore(
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
     """Return what a run adds to its result: as JSON, as text, and the exit code."""
     del shown  # the exit code counts, too
-    return _result(Records(app.reader, next(outcome.plan.steps_of(FinishParams)).params.plan).results())
+    return _result(Records(app.reader, next(outcome.plan.steps_of(FinishRestore.Params)).params.plan).results())
 
 
 def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:

@@ -32,7 +32,7 @@ from orchestrator.commands.resources.restore.selection import (
     is_named,
     is_selected,
 )
-from orchestrator.commands.resources.restore.steps import AT_ONCE, FinishParams
+from orchestrator.commands.resources.restore.steps import AT_ONCE, FinishRestore
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan
 from orchestrator.engine.runs import durations, plan_name
@@ -91,7 +91,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     name = plan_name(planner.KIND, app.clock.wall())
     records = Records(app.reader, name)
     records.create()
-    plans = {step.params.plan for plan, _ in durations(planner.KIND) for step in plan.steps_of(FinishParams)}
+    plans = {step.params.plan for plan, _ in durations(planner.KIND) for step in plan.steps_of(FinishRestore.Params)}
     records.delete_leftovers(plans, app.clock.wall() - _DAY_S)
     try:
         export = read_export(options.source)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from orchestrator.commands.resources.restore.records import Result
-from orchestrator.commands.resources.restore.steps import ApplyParams, FinishParams
+from orchestrator.commands.resources.restore.steps import ApplyObjects, FinishRestore
 from orchestrator.engine.plan import Plan
 from orchestrator.output.run_result import RestoredObject
 from orchestrator.output.text import count
@@ -31,14 +31,14 @@ _WAVES = {
 
 def summary(plan: Plan, cluster: str) -> str:
     """Return what the restore will do, for the confirmation; "" if there is nothing to restore."""
-    steps = list(plan.steps_of(ApplyParams))
+    steps = list(plan.steps_of(ApplyObjects.Params))
     if not steps:
         return ""
     lines = [f"Cluster {cluster}: {plan.title}"]
     for number, step in enumerate(steps, 1):
         wave = _WAVES.get(step.node, step.node.replace("-", " "))
         lines.append(f"  {number}. {wave}: {count(step.params.objects, 'object')}")
-    if created := next(plan.steps_of(FinishParams)).params.created:
+    if created := next(plan.steps_of(FinishRestore.Params)).params.created:
         lines.append(f"New namespaces: {names(created)}")
     lines.append(f"Existing objects are {_EXISTING[steps[0].params.existing]}. Volume data is not restored.")
     return "\n".join(lines)

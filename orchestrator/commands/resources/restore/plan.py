@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from orchestrator.commands.resources.restore.order import NAMESPACES, WAVES
-from orchestrator.commands.resources.restore.steps import ApplyParams, DiscardParams, FinishParams
+from orchestrator.commands.resources.restore.steps import ApplyObjects, DiscardCopies, FinishRestore
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous
 
 KIND = "resources-restore"
@@ -20,15 +20,15 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     build = PlanBuilder(plan=name)
     for wave in WAVES:
         if counts.get(wave):
-            build.add(wave, ApplyParams(objects=counts[wave], existing=existing), None)
-    build.add(LAST, FinishParams(created=tuple(created)), None)
+            build.add(wave, ApplyObjects.Params(objects=counts[wave], existing=existing), None)
+    build.add(LAST, FinishRestore.Params(created=tuple(created)), None)
     return build.plan(KIND, title)
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
     build = PlanBuilder(of_run=run)
-    finish = next(plan.steps_of(FinishParams)).params
+    finish = next(plan.steps_of(FinishRestore.Params)).params
     begun = any(step.node == NAMESPACES and step.id in previous for step in plan.steps())
-    build.add(LAST, DiscardParams(plan=finish.plan, created=finish.created if begun else ()), None)
+    build.add(LAST, DiscardCopies.Params(plan=finish.plan, created=finish.created if begun else ()), None)
     return build.plan("release", f"undo {run}")

@@ -9,9 +9,18 @@ from typing import Any
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.resources.restore.records import Entry, Records, Result
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import ApiConflict, ApiError
 from orchestrator.kube.objects import ApiObjects, is_refusal
 from orchestrator.output.text import count
@@ -31,36 +40,40 @@ _ABOUT = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "
 _VALUE = re.compile(r", got .*", re.DOTALL)
 
 
-class ApplyParams(Params, frozen=True):
-    """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
-
-    ACTION = "resources.apply"
-    CONFIRMED = True
-    ON_NODE = False
-
-    objects: int
-    existing: str  # what to do with objects that exist: `skip`, `update` or `recreate`
-
-
-class ApplyObjects:
+class ApplyObjects(Converge):
     """Apply the objects of a wave, a few at a time. The result of each is stored, so that a resume skips it."""
 
-    params = ApplyParams
+    name = "resources.apply"
+    label = "apply"
+    doing = "applying"
 
-    def probe(self, reader: ClusterReader, step: Step[ApplyParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """The objects of one wave. Their copies are on this machine, because they may contain Secret values."""
+
+        CONFIRMED = True
+        ON_NODE = False
+
+        objects: int
+        existing: str  # what to do with objects that exist: `skip`, `update` or `recreate`
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        done: int  # the number of the wave's objects that have a result
+        copies: bool  # this machine still has the objects
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         records = Records(reader, step.params.plan)
         done = sum(result.wave == step.node for result in records.results())
-        return {"done": done, "copies": records.has_copies()}
+        return self.Facts(done=done, copies=records.has_copies())
 
-    def decide(self, facts: Facts, step: Step[ApplyParams], previous: Previous) -> Decision:
-        left = step.params.objects - facts["done"]
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        left = step.params.objects - facts.done
         if left <= 0:
             return Done(f"{count(step.params.objects, 'object')} applied")
-        if not facts["copies"]:
+        if not facts.copies:
             return Blocked("the local copies of the objects no longer exist", "start a new restore")
-        return Needed(f"{left} of {count(step.params.objects, 'object')}" if facts["done"] else count(left, "object"))
+        return Needed(f"{left} of {count(step.params.objects, 'object')}" if facts.done else count(left, "object"))
 
-    def apply(self, writer: ClusterWriter, step: Step[ApplyParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Apply what has no result yet. Rejected objects are retried when the others are done."""
         records, api = Records(writer, step.params.plan), writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
@@ -144,34 +157,36 @@ def _not_yet(entry: Entry, why: str) -> ApiConflict:
     return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)
 
 
-class _CopiesStep:
+class _CopiesStep(Converge):
     """Base of the steps that delete the copies of the objects."""
 
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        copies: bool  # this machine still has the objects
+
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        return {"copies": Records(reader, step.params.plan).has_copies()}
+        return self.Facts(copies=Records(reader, step.params.plan).has_copies())
 
     def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
         """Done when there are no copies."""
-        if facts["copies"]:
+        if facts.copies:
             return Needed("delete the local copies")
         return Done("no local copies are left")
-
-
-class FinishParams(Params, frozen=True):
-    """`created`: the namespaces that the run creates."""
-
-    ACTION = "resources.finish"
-    ON_NODE = False
-
-    created: tuple[str, ...] = ()
 
 
 class FinishRestore(_CopiesStep):
     """Set the owners of the restored objects by name, and delete the copies of all objects."""
 
-    params = FinishParams
+    name = "resources.finish"
+    label = "set owner references and clean up"
 
-    def apply(self, writer: ClusterWriter, step: Step[FinishParams], facts: Facts, run: StepContext) -> None:
+    class Params(StepParams, frozen=True):
+        """`created`: the namespaces that the run creates."""
+
+        ON_NODE = False
+
+        created: tuple[str, ...] = ()
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: _CopiesStep.Facts, run: StepContext) -> None:
         """Skip owners that are missing: a dangling reference would get the object garbage-collected."""
         records, api = Records(writer, step.params.plan), writer.objects()
         results = records.results()
@@ -228,16 +243,14 @@ def _set_owners(api: ApiObjects, entry: Entry) -> str:
     return ""
 
 
-class DiscardParams(FinishParams, frozen=True):
-    """Like `FinishParams`, for the restore that is being undone."""
-
-    ACTION = "resources.discard"
-
-
 class DiscardCopies(_CopiesStep):
     """Delete the copies of the objects."""
 
-    params = DiscardParams
+    name = "resources.discard"
+    label = "delete local copies"
 
-    def apply(self, writer: ClusterWriter, step: Step[DiscardParams], facts: Facts, run: StepContext) -> None:
+    class Params(FinishRestore.Params, frozen=True):
+        """Like `FinishRestore.Params`, for the restore that is being undone."""
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: _CopiesStep.Facts, run: StepContext) -> None:
         Records(writer, step.params.plan).delete_copies()

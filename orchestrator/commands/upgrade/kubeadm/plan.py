@@ -17,19 +17,19 @@ import msgspec
 from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.proxy_server import ProxyServerParams
-from orchestrator.commands.upgrade.steps import KubeadmParams, KubeletParams
+from orchestrator.commands.upgrade.proxy_steps import KeepProxyServer
+from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_EXTRA_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, Version, minor
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.machines.add.plan import AddRequest
 from orchestrator.maintenance.machines.replace.plan import Replacement, replace_batch
-from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFilesParams
-from orchestrator.maintenance.packages.steps import InstallParams, PrefetchParams, RepositoryParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
+from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
+from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.maintenance.system import plan as os_updates
 from orchestrator.maintenance.system.plan import HostTask
 
@@ -52,7 +52,7 @@ class UpgradeNode:
     packages: bool = True  # its binaries come from packages
     container: bool = False  # its host is a container
     #: Version -> the binaries and images that a host without packages gets from this machine.
-    files: Mapping[Version, StageFilesParams] = field(default_factory=dict)
+    files: Mapping[Version, StageFiles.Params] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,8 +173,10 @@ class KubeadmMethod(UpgradeMethod):
         self._has_kubeadm.add(node.name)
         steps: Steps = []
         if node.packages:
-            steps.append(self.build.step(node.name, RepositoryParams(minor=minor(to)), FILE_S))
-        steps.append(self.build.step(node.name, InstallParams(version=str(to), packages=("kubeadm",)), PACKAGE_S))
+            steps.append(self.build.step(node.name, SetPackageRepository.Params(minor=minor(to)), FILE_S))
+        steps.append(
+            self.build.step(node.name, InstallPackages.Params(version=str(to), packages=("kubeadm",)), PACKAGE_S)
+        )
         return steps
 
     def run_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
@@ -190,27 +192,27 @@ class KubeadmMethod(UpgradeMethod):
             self._upgraded_by[node.name] = step.id
         return [step]
 
-    def kubeadm_params(self, node: UpgradeNode, to: Version) -> KubeadmParams:
+    def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
         accept = self.options.accept
         if node.container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
         is_first = node.control_plane and not self._upgraded_by and not self._already_applied(to)
-        return KubeadmParams(
+        return UpgradeWithKubeadm.Params(
             version=str(to),
             mode="apply" if is_first else "node",
             accept=accept,
             options=self.options.options,
             control_planes=self.steps.control_planes,
             after=dict(self._upgraded_by),
-            kubeadm=self.build.latest(node.name, InstallParams),
+            kubeadm=self.build.latest(node.name, InstallPackages.Params),
             close_connections=self.options.close_connections,
             limit_s=self.options.kubeadm_timeout_s,
             takes_out=node.control_plane,
         )
 
     def _snapshot(self, node: UpgradeNode, to: Version) -> Steps:
-        params = SnapshotParams(file=f"{self.options.name}-{to}.db", reason="pre-upgrade")
+        params = TakeSnapshot.Params(file=f"{self.options.name}-{to}.db", reason="pre-upgrade")
         return [self.build.step(node.name, params, SNAPSHOT_S)]
 
     def _send_files(self, node: UpgradeNode, to: Version) -> Steps:
@@ -219,7 +221,7 @@ class KubeadmMethod(UpgradeMethod):
     def _download(self, node: UpgradeNode, to: Version) -> Steps:
         steps: Steps = []
         if node.packages or node.control_plane:
-            params = PrefetchParams(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
+            params = PrefetchPackages.Params(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
             steps.append(self.build.step(node.name, params, FETCH_S))
         if behind(node, to) and node.name in self._os_work:
             steps += os_updates.fetch(self.steps, self._os_work[node.name])
@@ -230,7 +232,7 @@ class KubeadmMethod(UpgradeMethod):
         name, version = node.name, str(to)
         steps: Steps = []
         if self.setup.proxy_server:
-            steps.append(self.build.step(name, ProxyServerParams(server=self.setup.proxy_server), FILE_S))
+            steps.append(self.build.step(name, KeepProxyServer.Params(server=self.setup.proxy_server), FILE_S))
         if self._kubelets_wait():
             checks = ("components", "api", "etcd")
             steps.append(self.steps.gate(name, "static-pods", *checks, version=version, lasting=True))
@@ -242,13 +244,13 @@ class KubeadmMethod(UpgradeMethod):
     def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Drain the node, upgrade its kubelet and its OS, and put it back into service."""
         name, version, steps = node.name, str(to), self.steps
-        tidy = self.build.step(name, TidyParams(), FILE_S)
+        tidy = self.build.step(name, TidyHost.Params(), FILE_S)
         if not behind(node, to):
             return [tidy]
         host = self._os_work.pop(name, HostTask(name, reboot=False))
 
         def work(drain: Step[DrainParams]) -> Steps:
-            kubelet = KubeletParams(
+            kubelet = UpgradeKubelet.Params(
                 version=version,
                 packages=KUBELET_PACKAGES,
                 control_planes=steps.control_planes,

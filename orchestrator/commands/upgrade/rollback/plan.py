@@ -10,19 +10,19 @@ from typing import Any
 from orchestrator import suggest
 from orchestrator.commands.upgrade.kubeadm.plan import KUBELET_PACKAGES
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
-from orchestrator.commands.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
-from orchestrator.commands.upgrade.services.steps import SwitchParams
-from orchestrator.commands.upgrade.steps import KubeadmParams
+from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
+from orchestrator.commands.upgrade.services.steps import SwitchService
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import ApiUnreachable, LeaseLost
 from orchestrator.kube.versions import Version, minor
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.health.health_gate import GateParams
-from orchestrator.maintenance.packages.steps import PrefetchParams, RepositoryParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S, MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "rollback"
 
@@ -50,7 +50,7 @@ class RollbackRequest:
 
 def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
     """Suggest a rollback if an upgrade stopped because the only API server is down; else ""."""
-    steps: list[Step[Any]] = [*plan.steps_of(KubeadmParams), *plan.steps_of(SwitchParams)]
+    steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
     only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]
     api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
     if not only or not api_down:
@@ -67,11 +67,11 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
 
     def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
         if request.packages:
-            yield step(RepositoryParams(minor=minor(to)), FILE_S)
-        kubelet = DowngradeParams(version=version, packages=KUBELET_PACKAGES, control_planes=planes)
+            yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
+        kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=planes)
         yield step(kubelet, PACKAGE_S, ":kubelet")
         if kept:
-            manifests = StaticPodsParams(
+            manifests = RollBackStaticPods.Params(
                 version=version,
                 manifests=tuple(sorted(kept.files.values())),
                 data=request.data,
@@ -83,8 +83,8 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
                 turns_back=bool(request.data),
             )
             yield step(manifests, KUBEADM_S)
-        yield step(DowngradeParams(version=version, packages=("kubeadm",)), PACKAGE_S, ":kubeadm")
-        gate = GateParams(
+        yield step(DowngradePackages.Params(version=version, packages=("kubeadm",)), PACKAGE_S, ":kubeadm")
+        gate = HealthGate.Params(
             checks=("node", "components", "daemons", "api", "etcd"),
             version=version,
             control_planes=planes,
@@ -94,17 +94,17 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         )
         yield step(gate, GATE_S, ":back")
         if request.settings:
-            yield step(KubeadmSettingsParams(version=version), FILE_S)
+            yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)
 
     lane: list[Step[Any]] = []
     if request.snapshot:
-        lane.append(step(SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
+        lane.append(step(TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
     if request.lacks_images:
-        lane.append(step(PrefetchParams(version=version, packages=("kubeadm",), images=True), FETCH_S))
+        lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))
     if request.api_down:
         lane += work(None)
     else:
         options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
         lane += MaintenanceSteps(build, planes, options, reason=f"back to {version}").out_of_service(node, work)
-    build.wave([*lane, step(TidyParams(), FILE_S)])
+    build.wave([*lane, step(TidyHost.Params(), FILE_S)])
     return build.plan(KIND, f"roll back {node} to {to}")

@@ -7,6 +7,7 @@
 # - The older etcd's restore tool restores the copy, with a revision above any that clients have seen: a watch from a
 #   revision that does not exist yet gets no events. The data is replaced while etcd and the API server are stopped.
 #   Source: etcd's documentation, "Disaster recovery", and `etcdutl snapshot restore --help`.
+# Parameters: data plan manifests...
 set -eu; umask 077
 data=$1 mark=$2
 shift 2

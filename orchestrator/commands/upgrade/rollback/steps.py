@@ -5,48 +5,50 @@ from __future__ import annotations
 from posixpath import dirname
 from typing import ClassVar
 
+import msgspec
+
 from orchestrator import suggest
+from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.commands.upgrade.rollback.settings import read_manifests
 from orchestrator.commands.upgrade.steps import (
     WITH_DETOUR,
+    KubeletFacts,
     announce_api_downtime,
     install_and_restart,
     kubelet_state,
     other_versions,
     outdated_components,
 )
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import ApiError, CommandFailed
 from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
-from orchestrator.maintenance.components.static_pods import describe_static_pods, recovery_commands, static_pod_versions
+from orchestrator.maintenance.components.static_pods import (
+    StaticPodVersions,
+    describe_static_pods,
+    recovery_commands,
+    static_pod_versions,
+)
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.packages import steps as packages
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")
 _FILE_S = 60.0
-
-
-class StaticPodsParams(Params, frozen=True, kw_only=True):
-    """The manifests to restore."""
-
-    ACTION = "kubeadm.rollback"
-    rollback: ClassVar[bool] = True
-
-    version: str
-    manifests: tuple[str, ...] = ()
-    backup: str = ""  # the directory of the manifests, in runs of an earlier version
-    data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
-    etcd: str  # the version of etcd's manifest, if that is restored; else ""
-    detour: bool = False  # redirect new connections while this API server restarts
-    keep_settings: bool = False  # the older version keeps the settings of the current manifests
-    uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
 
 
 def rollback_directory(plan: str) -> str:
@@ -59,45 +61,60 @@ def kept_manifest(plan: str, component: str) -> str:
     return f"{rollback_directory(plan)}/kept/{component}.yaml"
 
 
-class RollBackStaticPods:
+class RollBackStaticPods(Converge):
     """Restore the static pods that an upgrade replaced."""
 
-    params = StaticPodsParams
+    name = "kubeadm.rollback"
+    label = "roll back static pods"
 
-    def probe(self, reader: ClusterReader, step: Step[StaticPodsParams]) -> Facts:
-        job = packages.job_status(reader, step)
-        return {**static_pod_versions(packages.host_facts(reader, step.node)), "trace": job.state, "rc": job.rc}
+    class Params(StepParams, frozen=True, kw_only=True):
+        """The manifests to restore."""
 
-    def decide(self, facts: Facts, step: Step[StaticPodsParams], previous: Previous) -> Decision:
+        rollback: ClassVar[bool] = True
+
+        version: str
+        manifests: tuple[str, ...] = ()
+        backup: str = ""  # the directory of the manifests, in runs of an earlier version
+        data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
+        etcd: str  # the version of etcd's manifest, if that is restored; else ""
+        detour: bool = False  # redirect new connections while this API server restarts
+        keep_settings: bool = False  # the older version keeps the settings of the current manifests
+        uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> StaticPodVersions:
+        return static_pod_versions(packages.host_facts(reader, step.node), packages.job_status(reader, step))
+
+    def decide(self, facts: StaticPodVersions, step: Step[Params], previous: Previous) -> Decision:
         """Done when the old versions run, and this plan restored the data if it has to."""
         version = packages.target_version(step)
-        succeeded = facts["trace"] == "ended" and facts["rc"] == 0
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
         if step.params.etcd:
             wanted["etcd"] = step.params.etcd
-        if succeeded and (others := other_versions(facts["manifests"], wanted)):
+        if facts.succeeded and (others := other_versions(facts.manifests, wanted)):
             return Blocked(
                 f"{step.node}: restored kubeadm's backups, but {names(others)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
         outdated = outdated_components(facts, wanted)
-        if not outdated and (succeeded or not step.params.data):
+        if not outdated and (facts.succeeded or not step.params.data):
             return Done(f"static pods run {version}")
         work = f"{', '.join(outdated) or 'etcd'} to {version}"
         return Needed(f"{work}, with the data from {step.params.data}" if step.params.data else work)
 
-    def apply(self, writer: ClusterWriter, step: Step[StaticPodsParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodVersions, run: StepContext) -> None:
         # After a success, the command does not run again: only its result is read.
-        if step.params.etcd and not (facts["trace"] == "ended" and facts["rc"] == 0):
-            wait_for_quorum_without(writer, step, facts, run)
+        if step.params.etcd and not facts.succeeded:
+            wait_for_quorum_without(writer, step, facts.trace, run)
         run.guard()
-        if step.params.keep_settings and facts["trace"] != "running" and (facts["trace"], facts["rc"]) != ("ended", 0):
+        if step.params.keep_settings and facts.trace != "running" and not facts.succeeded:
             _write_kept_manifests(writer, step)
         uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
         manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
-        argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", step.params.data, step.params.plan, *manifests]
+        argv = invocation(RESTORE_STATIC_PODS, data=step.params.data, plan=step.params.plan, manifests=manifests)
+        if step.params.detour:
+            argv = invocation(WITH_DETOUR, command=argv)
         announce_api_downtime(step, run)
-        done = packages.run_job(writer, step, [*(WITH_DETOUR if step.params.detour else ()), *argv], run)
+        done = packages.run_job(writer, step, argv, run)
         try:
             check_result(writer.host(step.node), done, remedy=recovery_commands(step, run.run, control_plane=True))
         except CommandFailed as err:
@@ -105,82 +122,83 @@ class RollBackStaticPods:
             raise
 
 
-def _write_kept_manifests(writer: ClusterWriter, step: Step[StaticPodsParams]) -> None:
+def _write_kept_manifests(writer: ClusterWriter, step: Step[RollBackStaticPods.Params]) -> None:
     """Prepare the older manifests with the current settings. They are not in the plan: they may contain passwords."""
     params = step.params
     found = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
     host = writer.host(step.node)
     for name, manifest in found.with_current_settings().items():
         path = kept_manifest(params.plan, name)
-        check_result(host, host.run(["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S, repeatable=True))
+        run_command(writer, step.node, ["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S)
         host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
 
 
-class ReinstateParams(Params, frozen=True, kw_only=True):
-    """The rollback step to undo, and the manifests that it replaced."""
-
-    ACTION = "kubeadm.reinstate"
-
-    rollback: str  # the name of the rollback's plan
-    step: str  # the ID of its step
-    version: str  # the version that it rolled back to
-    before: dict[str, str]  # component -> the version of the manifest that it found
-
-
-class ReinstateStaticPods:
+class ReinstateStaticPods(Converge):
     """Restore the manifests that a rollback replaced. This works without the API."""
 
-    params = ReinstateParams
+    name = "kubeadm.reinstate"
+    label = "restore newer static pods"
 
-    def probe(self, reader: ClusterReader, step: Step[ReinstateParams]) -> Facts:
-        return {
-            "manifests": static_pod_versions(packages.host_facts(reader, step.node))["manifests"],
-            "rollback": reader.job_status(step.node, JobId(step.params.rollback, step.params.step)).state,
-            "trace": packages.job_status(reader, step).state,
-        }
+    class Params(StepParams, frozen=True, kw_only=True):
+        """The rollback step to undo, and the manifests that it replaced."""
 
-    def decide(self, facts: Facts, step: Step[ReinstateParams], previous: Previous) -> Decision:
+        rollback: str  # the name of the rollback's plan
+        step: str  # the ID of its step
+        version: str  # the version that it rolled back to
+        before: dict[str, str]  # component -> the version of the manifest that it found
+
+    class Facts(StaticPodVersions, frozen=True, kw_only=True):
+        rollback: str = ""  # the `JobStatus.state` of the rollback's command
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        versions = static_pod_versions(packages.host_facts(reader, step.node), packages.job_status(reader, step))
+        rollback = reader.job_status(step.node, JobId(step.params.rollback, step.params.step))
+        return self.Facts(**msgspec.structs.asdict(versions), rollback=rollback.state)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
         before, run = step.params.before, step.params.of_run
-        if facts["rollback"] == "running":
+        if facts.rollback == "running":
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', run)}"
             return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
-        others = [name for name, version in before.items() if facts["manifests"].get(name) != version]
-        if not others and facts["trace"] != "running":
+        others = [name for name, version in before.items() if facts.manifests.get(name) != version]
+        if not others and facts.trace != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
-            if (version := facts["manifests"].get(name)) not in (None, before.get(name), step.params.version):
+            if (version := facts.manifests.get(name)) not in (None, before.get(name), step.params.version):
                 why = f"{step.node}: {name} has been changed to {version} since the rollback"
                 return Blocked(why, str(suggest.orchestrator("upgrade plan")))
         return Needed(", ".join(f"{name} to {before[name]}" for name in others) or "the manifests are being replaced")
 
-    def apply(self, writer: ClusterWriter, step: Step[ReinstateParams], facts: Facts, run: StepContext) -> None:
-        if facts["manifests"].get("etcd") != step.params.before.get("etcd"):
-            wait_for_quorum_without(writer, step, facts, run)
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if facts.manifests.get("etcd") != step.params.before.get("etcd"):
+            wait_for_quorum_without(writer, step, facts.trace, run)
         run.guard()
         replaced = rollback_directory(step.params.rollback)
-        argv = ["sh", "-c", RESTORE_STATIC_PODS, "sh", "", step.params.plan, replaced]
+        argv = invocation(RESTORE_STATIC_PODS, data="", plan=step.params.plan, manifests=[replaced])
         announce_api_downtime(step, run)
-        done = packages.run_job(writer, step, argv, run, restart=facts["trace"] == "ended")
+        done = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
         check_result(
             writer.host(step.node), done, remedy=f"run on {step.node}: `cp {replaced}/*.yaml /etc/kubernetes/manifests`"
         )
 
 
-class KubeadmSettingsParams(Params, frozen=True):
-    """The cluster's version in kubeadm's ClusterConfiguration."""
-
-    ACTION = "kubeadm.settings"
-
-    version: str
-
-
-class RestoreKubeadmSettings:
+class RestoreKubeadmSettings(Converge):
     """Set the cluster's version in kubeadm's ClusterConfiguration, and end a trial that emulated that version."""
 
-    params = KubeadmSettingsParams
+    name = "kubeadm.settings"
+    label = "update kubeadm-config"
 
-    def probe(self, reader: ClusterReader, step: Step[KubeadmSettingsParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """The cluster's version in kubeadm's ClusterConfiguration."""
+
+        version: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        version: str  # in kubeadm's ClusterConfiguration
+        trial: bool  # it has a trial that the rollback ends
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the version; "" while the API server is down, until an earlier step starts it."""
         try:
             if step.params.without_api:
@@ -192,16 +210,16 @@ class RestoreKubeadmSettings:
             configuration = ""
         lines = [line.split() for line in configuration.splitlines() if line.startswith("kubernetesVersion:")]
         version = lines[0][1] if lines and len(lines[0]) > 1 else ""
-        return {"version": version, **({"trial": True} if _ends_trial(configuration, step) else {})}
+        return self.Facts(version=version, trial=_ends_trial(configuration, step))
 
-    def decide(self, facts: Facts, step: Step[KubeadmSettingsParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the version is set."""
         wanted = str(packages.target_version(step))
-        if facts["version"] == wanted:
-            return Needed("end the trial") if facts.get("trial") else Done(f"{wanted} is set")
-        return Needed(f"{facts['version']} to {wanted}" if facts["version"] else f"to {wanted}, if it differs")
+        if facts.version == wanted:
+            return Needed("end the trial") if facts.trial else Done(f"{wanted} is set")
+        return Needed(f"{facts.version} to {wanted}" if facts.version else f"to {wanted}, if it differs")
 
-    def apply(self, writer: ClusterWriter, step: Step[KubeadmSettingsParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Set the version, to which `kubeadm upgrade node` upgrades."""
         run.guard()
         changed = with_version(writer.kubeadm_configuration(), str(packages.target_version(step)))
@@ -210,36 +228,35 @@ class RestoreKubeadmSettings:
         write_cluster_configuration(writer, step.node, changed)
 
 
-def _ends_trial(configuration: str, step: Step[KubeadmSettingsParams]) -> bool:
+def _ends_trial(configuration: str, step: Step[RestoreKubeadmSettings.Params]) -> bool:
     trial = configured_trial(configuration)
     return trial is not None and trial.emulated.line >= packages.target_version(step).line
 
 
-class DowngradeParams(packages.PackagesParams, frozen=True):
-    """Packages, and the earlier version that they get."""
-
-    ACTION = "packages.downgrade"
-    CONFIRMED = True
-
-
-class DowngradePackages:
+class DowngradePackages(Converge):
     """Install packages of an earlier version. A kubelet among them is restarted; held packages are held again."""
 
-    params = DowngradeParams
+    name = "packages.downgrade"
+    label = "change package versions"
 
-    def probe(self, reader: ClusterReader, step: Step[DowngradeParams]) -> Facts:
+    class Params(packages.PackagesParams, frozen=True):
+        """Packages, and the earlier version that they get."""
+
+        CONFIRMED = True
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> KubeletFacts:
         return kubelet_state(reader, step)
 
-    def decide(self, facts: Facts, step: Step[DowngradeParams], previous: Previous) -> Decision:
+    def decide(self, facts: KubeletFacts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the packages are installed, and a kubelet among them runs."""
-        version, before = packages.target_version(step), previous.get(step.id, facts)
-        problem = packages.package_problem(facts, tuple(step.params.packages), version, before["held"])
-        runs = facts["running"] == str(version) and not facts["replaced"]
+        version, held = packages.target_version(step), packages.held_before(facts, step, previous)
+        problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
+        runs = facts.running == str(version) and not facts.replaced
         if not problem and (runs or "kubelet" not in step.params.packages):
             return Done(f"{version} is installed")
-        return Needed(problem or f"kubelet {facts['running'] or 'not running'} to {version}")
+        return Needed(problem or f"kubelet {facts.running or 'not running'} to {version}")
 
-    def apply(self, writer: ClusterWriter, step: Step[DowngradeParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: KubeletFacts, run: StepContext) -> None:
         source = packages.source_of(facts)
         remedy = f"check the available versions with `{source.versions}` on {step.node}, then resume"
         install_and_restart(writer, step, facts, run, command=source.install(older=True), remedy=remedy)

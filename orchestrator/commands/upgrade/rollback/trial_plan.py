@@ -7,16 +7,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestrator.commands.upgrade.rollback.plan import KIND
-from orchestrator.commands.upgrade.rollback.steps import DowngradeParams, KubeadmSettingsParams, StaticPodsParams
+from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import minor
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
-from orchestrator.maintenance.health.health_gate import GateParams
-from orchestrator.maintenance.packages.steps import PrefetchParams, RepositoryParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,14 +38,16 @@ def rollback(request: TrialRollback) -> Plan:
 
     def prepare(node: ReturningControlPlane) -> Iterator[Step[Any]]:
         if node.name == request.member:
-            yield build.step(node.name, SnapshotParams(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S)
+            yield build.step(
+                node.name, TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S
+            )
         if node.lacks_images:
-            images = PrefetchParams(version=str(node.version), packages=("kubeadm",), images=True)
+            images = PrefetchPackages.Params(version=str(node.version), packages=("kubeadm",), images=True)
             yield build.step(node.name, images, FETCH_S)
 
     def static_pods(node: ReturningControlPlane, back: tuple[str, ...]) -> Iterator[Step[Any]]:
         version = str(node.version)
-        manifests = StaticPodsParams(
+        manifests = RollBackStaticPods.Params(
             version=version,
             manifests=node.manifests,
             data="",
@@ -59,16 +61,18 @@ def rollback(request: TrialRollback) -> Plan:
         )
         yield build.step(node.name, manifests, KUBEADM_S)
         # Only rolled-back API servers have to respond: the new version may be broken on the others.
-        gate = GateParams(
+        gate = HealthGate.Params(
             checks=("components", "api"), version=version, control_planes=back, lasts_s=LASTS_S, noted="", rollback=True
         )
         yield build.step(node.name, gate, GATE_S, ":back")
 
     def kubeadm(node: ReturningControlPlane) -> Iterator[Step[Any]]:
         if node.packages:
-            yield build.step(node.name, RepositoryParams(minor=minor(node.version)), FILE_S)
-        yield build.step(node.name, DowngradeParams(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
-        yield build.step(node.name, TidyParams(), FILE_S)
+            yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
+        yield build.step(
+            node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S
+        )
+        yield build.step(node.name, TidyHost.Params(), FILE_S)
 
     build.wave(*map(prepare, returning))
     for done, node in enumerate(returning, start=1):
@@ -76,6 +80,6 @@ def rollback(request: TrialRollback) -> Plan:
             build.wave(static_pods(node, tuple(each.name for each in returning[:done])))
     version = min(node.version for node in returning)
     if request.ends:
-        build.add(returning[0].name, KubeadmSettingsParams(version=str(version)), FILE_S)
+        build.add(returning[0].name, RestoreKubeadmSettings.Params(version=str(version)), FILE_S)
     build.wave(*map(kubeadm, returning))  # last, so that a repository outage cannot block the rollback
     return build.plan(KIND, f"roll back the trial to {version}")

@@ -10,29 +10,30 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.commands.upgrade.rollback.steps import (
-    DowngradeParams,
-    KubeadmSettingsParams,
-    ReinstateParams,
-    StaticPodsParams,
+    DowngradePackages,
+    ReinstateStaticPods,
+    RestoreKubeadmSettings,
+    RollBackStaticPods,
 )
-from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.timeouts import FILE_S, KUBEADM_S, PACKAGE_S
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step, read_facts
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse
+from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams, RestoreCordonStateParams
-from orchestrator.maintenance.health.health_gate import GateParams
-from orchestrator.maintenance.packages.steps import RepositoryParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.packages.steps import PackageFacts, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: Action -> why a rollback cannot be undone once such a step has begun.
 _FINAL = {
-    KubeadmSettingsParams.ACTION: "the older version is running, and kubeadm's configuration may already refer to it",
-    RestoreCordonStateParams.ACTION: "the older version is in service",
-    TidyParams.ACTION: "the older version is in service",
-    SwitchParams.ACTION: "it has switched services to the older version",
+    RestoreKubeadmSettings.name: "the older version is running, and kubeadm's configuration may already refer to it",
+    RestoreCordonState.name: "the older version is in service",
+    TidyHost.name: "the older version is in service",
+    SwitchService.name: "it has switched services to the older version",
 }
 
 
@@ -40,7 +41,7 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
     _check_reversible(run, plan, previous)
     build, first = PlanBuilder(of_run=run), ""
-    restored = [step for step in plan.steps_of(StaticPodsParams) if step.id in previous]
+    restored = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in previous]
     for step in reversed(restored):
         lane = list(_static_pods(build, step, previous, lock=restored[0].node))
         build.wave(lane)
@@ -55,7 +56,7 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
 
 def _check_reversible(run: str, plan: Plan, previous: Previous) -> None:
     reasons = [_FINAL[step.action] for step in plan.steps() if step.id in previous and step.action in _FINAL]
-    if any(step.params.data and step.id in previous for step in plan.steps_of(StaticPodsParams)):
+    if any(step.params.data and step.id in previous for step in plan.steps_of(RollBackStaticPods.Params)):
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
@@ -66,16 +67,16 @@ def _check_reversible(run: str, plan: Plan, previous: Previous) -> None:
             f"to finish the rollback: {suggest.orchestrator('resume', run)}",
             f"to abandon it: {suggest.orchestrator('undo', run, '--abandon')}",
         ]
-        cordoned = (step.node for step in plan.steps_of(CordonParams) if step.id in previous)
+        cordoned = (step.node for step in plan.steps_of(Cordon.Params) if step.id in previous)
         remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 
 def _static_pods(
-    build: PlanBuilder, step: Step[StaticPodsParams], previous: Previous, *, lock: str
+    build: PlanBuilder, step: Step[RollBackStaticPods.Params], previous: Previous, *, lock: str
 ) -> Iterator[Step[Any]]:
-    before = previous[step.id]
-    params = ReinstateParams(
+    before = read_facts(previous[step.id], StaticPodVersions)
+    params = ReinstateStaticPods.Params(
         plan=_name(step),
         lock=lock,
         address=step.params.address,
@@ -83,33 +84,34 @@ def _static_pods(
         control_planes=step.params.control_planes,
         rollback=step.params.plan,
         step=step.id,
-        before=dict(before["manifests"]),
+        before=dict(before.manifests),
         version=step.params.version,
     )
     yield build.step(step.node, params, KUBEADM_S)
-    if "kube-apiserver" in before["components"]:  # else the newer version was broken, and will be again
-        gate = GateParams(
+    if "kube-apiserver" in before.components:  # else the newer version was broken, and will be again
+        gate = HealthGate.Params(
             checks=("api",), version="", control_planes=(step.node,), lasts_s=LASTS_S, noted="", rollback=True
         )
         yield build.step(step.node, gate, GATE_S, ":reinstated")
-    yield build.step(step.node, TidyParams(plan=_name(step)), FILE_S)
+    yield build.step(step.node, TidyHost.Params(plan=_name(step)), FILE_S)
 
 
 def _packages(build: PlanBuilder, plan: Plan, previous: Previous, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
-    for moved in (step for step in plan.steps_of(RepositoryParams) if step.node == node and step.id in previous):
-        found = [
-            version for names in previous[moved.id]["sources"].values() for name in names if (version := parse(name))
-        ]
+    for moved in (
+        step for step in plan.steps_of(SetPackageRepository.Params) if step.node == node and step.id in previous
+    ):
+        sources = read_facts(previous[moved.id], SetPackageRepository.Facts).sources
+        found = [version for names in sources.values() for name in names if (version := parse(name))]
         yield build.step(node, msgspec.structs.replace(moved.params, minor=minor(max(found))), FILE_S)
-    begun = [step for step in plan.steps_of(DowngradeParams) if step.node == node and step.id in previous]
+    begun = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in previous]
     for step in reversed(begun):
         package = step.params.packages[0]
-        version = previous[step.id]["installed"].get(package, step.params.version)
-        params = msgspec.structs.replace(step.params, version=version, plan=_name(step))
+        installed = read_facts(previous[step.id], PackageFacts).installed.get(package, step.params.version)
+        params = msgspec.structs.replace(step.params, version=installed, plan=_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
     if begun:
-        yield build.step(node, TidyParams(plan=_name(begun[0])), FILE_S)
+        yield build.step(node, TidyHost.Params(plan=_name(begun[0])), FILE_S)
 
 
 def _after(earlier: str, build: PlanBuilder, step: Step[Any]) -> Step[Any]:

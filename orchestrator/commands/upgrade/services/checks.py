@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.preflight.cluster import etcdctl_with_tls
 from orchestrator.commands.upgrade.preflight.facts import MembershipSurvey
 from orchestrator.commands.upgrade.services.facts import PlacedService, RefusedSetting, member_of, settings_diff
 from orchestrator.commands.upgrade.services.plan import MANAGERS, ServiceLayout
-from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.kube.versions import POLICY, Component, Version, parse, violations
 from orchestrator.maintenance.etcd import members
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
@@ -50,7 +50,7 @@ class ServiceSituation:
     def switches(self) -> Iterator[tuple[PlacedService, Version]]:
         """Yield each switch of the plan, in its order."""
         placed = {(each.host, each.component): each for each in self.layout.services}
-        for step in self.plan.steps_of(SwitchParams):
+        for step in self.plan.steps_of(SwitchService.Params):
             yield placed[step.node, step.params.component], parse(step.params.version) or Version(0, 0, 0)
 
     @property

@@ -29,7 +29,7 @@ from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, targe
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
-from orchestrator.maintenance.health.health_gate import LEADER_LEASE_S
+from orchestrator.maintenance.health.leases import LEADER_LEASE_S
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
 from orchestrator.maintenance.storage.records import RecordedHost
 from orchestrator.transport.locate import network_address

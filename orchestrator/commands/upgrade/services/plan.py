@@ -9,13 +9,13 @@ import msgspec
 
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, ETCD, KUBELET, PROXY, SCHEDULER
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
-from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.timeouts import SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder
-from orchestrator.maintenance.backups.take_snapshot import SnapshotParams
-from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFilesParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
 from orchestrator.maintenance.rolling.plan import PATCH_S, MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -134,13 +134,13 @@ class ServicesMethod(UpgradeMethod):
     def end(self, path: Sequence[Stage]) -> None:
         """Remove the output files of detached commands from the hosts."""
         if self._touched:
-            self.build.wave(*([self.build.step(name, TidyParams(), PATCH_S)] for name in self._touched))
+            self.build.wave(*([self.build.step(name, TidyHost.Params(), PATCH_S)] for name in self._touched))
 
     def snapshot(self, before: Version) -> None:
         """Take a snapshot of etcd, if a host can."""
         if host := self.layout.snapshot:
             self._touched[host] = None
-            params = SnapshotParams(
+            params = TakeSnapshot.Params(
                 file=f"{self.options.name}-{before}.db",
                 reason="pre-upgrade",
                 control_planes=self.layout.servers,
@@ -166,7 +166,7 @@ class ServicesMethod(UpgradeMethod):
         for name, own in _by_host(services).items():
             self._touched[name] = None
             programs = tuple(file for placed in own for file in self.files(placed, to))
-            lanes.append([self.build.step(name, StageFilesParams(programs=programs), STAGE_FILES_S)])
+            lanes.append([self.build.step(name, StageFiles.Params(programs=programs), STAGE_FILES_S)])
         self.build.wave(*lanes)
 
     def _server_steps(self, server: PlacedService, to: Version) -> Steps:
@@ -224,10 +224,12 @@ def _by_host(services: Iterable[PlacedService]) -> Mapping[str, list[PlacedServi
     return hosts
 
 
-def _switch(layout: ServiceLayout, placed: PlacedService, to: Version, drain: Step[DrainParams] | None) -> SwitchParams:
+def _switch(
+    layout: ServiceLayout, placed: PlacedService, to: Version, drain: Step[DrainParams] | None
+) -> SwitchService.Params:
     in_pod = placed.host in layout.members and placed.host not in [member.host for member in layout.of(ETCD)]
     restarts_member = placed.component == ETCD or (placed.component == KUBELET and in_pod)
-    return SwitchParams(
+    return SwitchService.Params(
         component=placed.component,
         unit=placed.service.unit,
         program=placed.service.program,
@@ -277,5 +279,5 @@ def rollback(
     # A kubelet that is not running stops no pods, so a drain would wait forever.
     can_drain = is_node and all(placed.service.runs for placed in of_node)
     lane = steps.out_of_service(name, work) if can_drain else work(None)
-    build.wave([*lane, build.step(name, TidyParams(), PATCH_S)])
+    build.wave([*lane, build.step(name, TidyHost.Params(), PATCH_S)])
     return build.plan("rollback", f"roll back {name} to {'etcd ' if services[0].component == ETCD else ''}{to}")

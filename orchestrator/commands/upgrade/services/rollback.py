@@ -16,7 +16,7 @@ from orchestrator.commands.upgrade.services import facts
 from orchestrator.commands.upgrade.services import plan as planner
 from orchestrator.commands.upgrade.services.command import read_layout, with_leaders
 from orchestrator.commands.upgrade.services.rollback_target import rollback_target
-from orchestrator.commands.upgrade.services.steps import SwitchParams
+from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.situation import select_hosts
 from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, Locked, Refused
@@ -70,7 +70,7 @@ def prepare(
 def _find(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
     """Find the services if kubeadm does not manage the cluster, or the last upgrade switched some on this host."""
     run = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
-    switched = run is not None and any(step.node == host for step in run.plan.steps_of(SwitchParams))
+    switched = run is not None and any(step.node == host for step in run.plan.steps_of(SwitchService.Params))
     if nodes is not None:
         has_services = switched or not app.reader.kubeadm_configuration()
         return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()

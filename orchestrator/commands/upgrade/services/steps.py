@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from msgspec.structs import replace
 
 from orchestrator import suggest
 from orchestrator.addresses import split_url
@@ -12,9 +12,17 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.services import read_service
 from orchestrator.commands.upgrade.services.facts import member_of, why_not_to
-from orchestrator.engine.clock import Clock
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
@@ -27,7 +35,7 @@ from orchestrator.maintenance.eviction.placement import ignores_cordon
 from orchestrator.maintenance.health.baseline import waiting_text
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.poll import poll_until_clear
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
 SWITCH = script(__file__, "switch.sh")
@@ -41,72 +49,75 @@ SWITCHED_BACK, STILL_DOWN = 3, 4
 CRASHES = 3
 
 
-class SwitchParams(Params, frozen=True):
-    """A service, and the version that it gets. The binaries are already on the host."""
-
-    ACTION = "service.switch"
-
-    component: str
-    unit: str
-    program: str
-    version: str
-    tools: tuple[str, ...] = ()  # the paths of clients that get the same version
-    servers: dict[str, str] | None = None  # host -> the unit of its API server, for the version skew policy
-    after: dict[str, str] | None = None  # host -> the id of the step that upgrades its API server
-    members: tuple[str, ...] = ()  # the hosts of etcd, if the step restarts a member
-    elected: bool = False  # the component has a leader
-    drain: DrainParams | None = None  # the parameters of the node's drain, if the step needs one
-    drained: str = ""  # the id of the drain's step
-    close_connections: bool = True  # close the connections of a server that stops
-    rollback: bool = False
-
-
-class SwitchService:
+class SwitchService(Converge):
     """Switch a service's binary, restart the service, and wait until it is ready."""
 
-    params = SwitchParams
+    name = "service.switch"
+    label = "replace"
+    doing = "replacing a binary on"
+    label_has_mark = True
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(StepParams, frozen=True):
+        """A service, and the version that it gets. The binaries are already on the host."""
 
-    def probe(self, reader: ClusterReader, step: Step[SwitchParams]) -> Facts:
+        component: str
+        unit: str
+        program: str
+        version: str
+        tools: tuple[str, ...] = ()  # the paths of clients that get the same version
+        servers: dict[str, str] | None = None  # host -> the unit of its API server, for the version skew policy
+        after: dict[str, str] | None = None  # host -> the id of the step that upgrades its API server
+        members: tuple[str, ...] = ()  # the hosts of etcd, if the step restarts a member
+        elected: bool = False  # the component has a leader
+        drain: DrainParams | None = None  # the parameters of the node's drain, if the step needs one
+        drained: str = ""  # the id of the drain's step
+        close_connections: bool = True  # close the connections of a server that stops
+        rollback: bool = False
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        installed: str = ""  # the version of the binary
+        running: str = ""  # the version of the process
+        switched: bool = False
+        trace: str = "absent"  # the `JobStatus.state` of the switch
+        problem: str = ""  # after the switch: why the service is not ready
+        servers: dict[str, str] = {}  # before the switch: host -> the version of its API server
+        unschedulable: bool = True  # False if the node should be drained, but is not cordoned
+        left: list[str] = []  # the pods that a drain would evict
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params, service, job = step.params, _read(reader, step), packages.job_status(reader, step)
         has_version = str(service.running) == params.version and str(service.installed) == params.version
-        facts: dict[str, Any] = {
-            "installed": str(service.installed or ""),
-            "running": str(service.running or ""),
-            "switched": has_version and not service.replaced and (job.state == "absent" or job.succeeded),
-            "trace": job.state,
-        }
-        if facts["switched"]:
-            return facts | {"problem": _why_not_ready(reader, step, service)}
+        facts = self.Facts(
+            installed=str(service.installed or ""),
+            running=str(service.running or ""),
+            switched=has_version and not service.replaced and (job.state == "absent" or job.succeeded),
+            trace=job.state,
+        )
+        if facts.switched:
+            return replace(facts, problem=_why_not_ready(reader, step, service))
         servers = {name: read_service(reader, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
-        facts["servers"] = {name: str((server and server.version) or "") for name, server in servers.items()}
-        if params.drain:
-            pods = judge_pods(reader, step.node, params.drain, self._clock.wall()).having(PodAction.EVICT)
-            facts["unschedulable"] = reader.node(step.node).unschedulable
-            facts["left"] = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
-        return facts
+        facts = replace(facts, servers={name: str((each and each.version) or "") for name, each in servers.items()})
+        if not params.drain:
+            return facts
+        pods = judge_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
+        left = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
+        return replace(facts, unschedulable=reader.node(step.node).unschedulable, left=left)
 
-    def decide(self, facts: Facts, step: Step[SwitchParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
         params = step.params
-        if facts["switched"]:
-            return (
-                Needed(facts["problem"])
-                if facts["problem"]
-                else Done(f"{params.component} {params.version} is running")
-            )
-        work = f"{params.component} {facts['running'] or 'not running'} to {params.version}"
-        if facts["trace"] == "running":
+        if facts.switched:
+            return Needed(facts.problem) if facts.problem else Done(f"{params.component} {params.version} is running")
+        work = f"{params.component} {facts.running or 'not running'} to {params.version}"
+        if facts.trace == "running":
             return Needed(f"{work} (already started)")
         return _skew(facts, step, work) or _not_drained(facts, step, work) or Needed(work)
 
-    def apply(self, writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
-        if not facts["switched"]:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if not facts.switched:
             if step.params.component != ETCD and step.params.members:  # a new kubelet restarts an etcd in a pod
-                wait_for_quorum_without(writer, step, facts, run)
-            elif step.params.component == ETCD and facts["trace"] != "running":
+                wait_for_quorum_without(writer, step, facts.trace, run)
+            elif step.params.component == ETCD and facts.trace != "running":
                 _wait_for_other_members(writer, step, run)
             run.guard()
             if step.params.component in (ETCD, API_SERVER):
@@ -115,7 +126,7 @@ class SwitchService:
         _wait_until_ready(writer, step, run)
 
 
-def _read(reader: ClusterReader, step: Step[SwitchParams]) -> SystemdService:
+def _read(reader: ClusterReader, step: Step[SwitchService.Params]) -> SystemdService:
     service = read_service(reader, step.node, step.params.component, step.params.unit)
     if service is None:
         text = f"{step.node}: the unit {step.params.unit} is missing or masked"
@@ -124,11 +135,11 @@ def _read(reader: ClusterReader, step: Step[SwitchParams]) -> SystemdService:
     return service
 
 
-def _skew(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
+def _skew(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
     """Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer."""
     params, version = step.params, packages.target_version(step)
     oldest_minor = version.minor - 1 if params.component == API_SERVER else version.minor
-    for name, text in facts["servers"].items():
+    for name, text in facts.servers.items():
         server = parse(text)
         if server is None or server.minor < oldest_minor:
             return Blocked(
@@ -140,17 +151,17 @@ def _skew(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
     return None
 
 
-def _not_drained(facts: Facts, step: Step[SwitchParams], work: str) -> Blocked | None:
-    if not facts.get("unschedulable", True):
+def _not_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
+    if not facts.unschedulable:
         reason = f"{step.node} is not cordoned"
-    elif facts.get("left"):
-        reason = f"{step.node} is not drained; it still runs {names(facts['left'])}"
+    elif facts.left:
+        reason = f"{step.node} is not drained; it still runs {names(facts.left)}"
     else:
         return None
     return Blocked(reason, "resume the run to cordon and drain the node", until=step.params.drained, then=work)
 
 
-def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
+def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     """Wait until the other etcd members have a quorum, and a version that is compatible with the new one."""
     service, to = _read(reader, step), packages.target_version(step)
 
@@ -173,16 +184,25 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchParams], run
         )
 
 
-def _switch(writer: ClusterWriter, step: Step[SwitchParams], facts: Facts, run: StepContext) -> None:
+def _switch(
+    writer: ClusterWriter, step: Step[SwitchService.Params], facts: SwitchService.Facts, run: StepContext
+) -> None:
     params, service = step.params, _read(writer, step)
-    before = run.before.get("installed", "")
+    before = run.first_facts(facts).installed
     back = "" if params.rollback or before == params.version else before
     port = _client_port(service) if params.close_connections else ""
-    words = [params.unit, params.program, params.version, back, str(LASTS_S), port, *params.tools]
+    argv = invocation(
+        SWITCH,
+        unit=params.unit,
+        program=params.program,
+        version=params.version,
+        before=back,
+        lasts=str(LASTS_S),
+        port=port,
+        tools=params.tools,
+    )
     try:
-        done = packages.run_job(
-            writer, step, ["sh", "-c", SWITCH, "sh", *words], run, restart=facts["trace"] == "ended"
-        )
+        done = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
     except HostError as err:
         err.remedy = f"{err.remedy}\n{_recovery_hint(step, switched=True)}"
         raise
@@ -206,7 +226,7 @@ def _client_port(service: SystemdService) -> str:
     return service.flags.get("secure-port", "6443") if service.component == API_SERVER else ""
 
 
-def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: StepContext) -> None:
+def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     params, first = step.params, _read(reader, step)
     renewals: set[float] = set()
 
@@ -232,7 +252,7 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchParams], run: Step
         raise fail(why)
 
 
-def _why_not_ready(reader: ClusterReader, step: Step[SwitchParams], service: SystemdService) -> str:
+def _why_not_ready(reader: ClusterReader, step: Step[SwitchService.Params], service: SystemdService) -> str:
     """Return why a service is not ready; "" if it is. Kubelets are covered by the health checks."""
     if not service.runs:
         return f"{service.unit} is {service.state}"
@@ -253,7 +273,7 @@ def _why_not_member(reader: ClusterReader, host: str, service: SystemdService, v
     return "; ".join(find_problems(without_absent(etcd)))
 
 
-def _recovery_hint(step: Step[SwitchParams], *, switched: bool) -> str:
+def _recovery_hint(step: Step[SwitchService.Params], *, switched: bool) -> str:
     """Return the commands to find the cause, and to roll back."""
     lines = [f"to see why, run on {step.node}: `journalctl -u {step.params.unit} -n 50`"]
     if not step.params.rollback:

@@ -6,6 +6,7 @@
 # A server that stops closes its port at once, and then waits for watches that never end: the API server for 60 s.
 # Requests in flight get 2 s. Source: docs/dev/decisions/0008.
 . ./maintenance/packages/files/switch.sh; . ./commands/upgrade/close_connections.sh
+# Parameters: unit program version before lasts port tools...
 unit=$1 program=$2 version=$3 before=$4 lasts=$5 port=$6
 shift 6
 main() { systemctl show --property=MainPID --value -- "$unit"; }

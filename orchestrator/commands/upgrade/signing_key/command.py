@@ -14,7 +14,7 @@ from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.offers import NodePackages
 from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
-from orchestrator.commands.upgrade.signing_key.steps import SigningKeyParams
+from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import PlanBuilder, Step
@@ -55,9 +55,9 @@ class KeyRenewals:
     def add_steps(self, build: PlanBuilder) -> None:
         """Add a wave for the hosts that get a key."""
 
-        def lane(node: str) -> Iterator[Step[SigningKeyParams]]:
+        def lane(node: str) -> Iterator[Step[RenewSigningKey.Params]]:
             for number, each in enumerate(self.renewals[node]):
-                params = SigningKeyParams(path=each.path, key=_encoded(each.key))
+                params = RenewSigningKey.Params(path=each.path, key=_encoded(each.key))
                 yield build.step(node, params, FILE_S, f":{number + 1}" if number else "")
 
         if any(self.renewals.values()):

@@ -4,60 +4,69 @@ from __future__ import annotations
 
 import base64
 
+from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.openpgp import PgpKey, is_armored, keyring, parse_keys
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
-from orchestrator.shell import script
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
+from orchestrator.shell import invocation, script
 
 READ_KEYS = define("keys", script(__file__, "read_keys.sh"), 60.0)
 WRITE_KEYS = script(__file__, "write_keys.sh")
 
 
-class SigningKeyParams(Params, frozen=True):
-    """A public key that was verified or accepted while the plan was made."""
-
-    ACTION = "packages.key"
-
-    path: str  # the keyring, or the source file with embedded keys
-    key: str  # in base64
-
-    @property
-    def parsed(self) -> PgpKey:
-        """The key."""
-        return parse_keys(base64.b64decode(self.key))[0]
-
-
-class RenewSigningKey:
+class RenewSigningKey(Converge):
     """Replace a key with its renewed copy, or add a new one. The file's other keys and its format are kept."""
 
-    params = SigningKeyParams
+    name = "packages.key"
+    label = "renew signing key"
 
-    def probe(self, reader: ClusterReader, step: Step[SigningKeyParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """A public key that was verified or accepted while the plan was made."""
+
+        path: str  # the keyring, or the source file with embedded keys
+        key: str  # in base64
+
+        @property
+        def parsed(self) -> PgpKey:
+            """The key."""
+            return parse_keys(base64.b64decode(self.key))[0]
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        readable: bool
+        renewed: bool  # the keyring has the key with its new expiry date
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         parts, key = sections(reader.ask(step.node, READ_KEYS, step.params.path)), step.params.parsed
         content = base64.b64decode(parts.text("key"))
         keys = parse_keys(content)
-        return {
-            "readable": "key" in parts and bool(keys or not content),
-            "renewed": any(each.fingerprint == key.fingerprint and each.expires >= key.expires for each in keys),
-        }
+        return self.Facts(
+            readable="key" in parts and bool(keys or not content),
+            renewed=any(each.fingerprint == key.fingerprint and each.expires >= key.expires for each in keys),
+        )
 
-    def decide(self, facts: Facts, step: Step[SigningKeyParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         path, fingerprint = step.params.path, step.params.parsed.fingerprint
-        if not facts["readable"]:
+        if not facts.readable:
             return Blocked(f"{step.node}: {path} is missing or is not a keyring", "restore it, or start a new upgrade")
-        return Done(f"{path} has the key") if facts["renewed"] else Needed(f"{fingerprint} for {path}")
+        return Done(f"{path} has the key") if facts.renewed else Needed(f"{fingerprint} for {path}")
 
-    def apply(self, writer: ClusterWriter, step: Step[SigningKeyParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         path, key = step.params.path, step.params.parsed
         content = base64.b64decode(sections(writer.ask(step.node, READ_KEYS, path)).text("key"))
         others = [each for each in parse_keys(content) if each.fingerprint != key.fingerprint]
         # Source: apt-secure(8): the name of a file with ASCII armor ends with `.asc`.
         renewed = keyring([*others, key], armored=is_armored(content) or path.endswith(".asc"))
         run.guard()
-        host = writer.host(step.node)
-        done = host.run(["sh", "-c", WRITE_KEYS, "sh", path], timeout_s=60.0, stdin=renewed)
-        check_result(host, done, remedy=f"make {path} writable on {step.node}, then resume the run")
-        writer.host(step.node)  # drops cached facts
+        argv, remedy = invocation(WRITE_KEYS, path=path), f"make {path} writable on {step.node}, then resume the run"
+        run_command(writer, step.node, argv, timeout_s=60.0, stdin=renewed, remedy=remedy, repeatable=False)

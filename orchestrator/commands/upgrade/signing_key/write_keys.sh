@@ -1,6 +1,7 @@
 # $1 a keyring, or a source file with keys. The new keys come on standard input, and replace the old ones.
 # The file is replaced atomically, and keeps its owner and mode. The old one is kept as `.bak`, which apt ignores.
 # Source: sources.list(5): the lines of a key in a stanza are indented, and an empty one is a dot.
+# Parameters: path
 set -u
 . ./maintenance/packages/apt/keys.sh
 real=$(readlink -f -- "$1") || exit

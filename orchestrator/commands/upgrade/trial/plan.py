@@ -14,11 +14,11 @@ from orchestrator.commands.upgrade.kubeadm.plan import (
     control_plane_order,
 )
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.steps import KubeadmParams
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FILE_S
-from orchestrator.commands.upgrade.trial.steps import EmulationParams
+from orchestrator.commands.upgrade.trial.steps import SetEmulation
 from orchestrator.kube.versions import Stage, Version
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: What kubeadm skips in a trial. etcd cannot be downgraded again; kubelets and kube-proxy must not be newer
 #: than the emulated version. Source: kubeadm 1.32 to 1.37, the phases of `upgrade apply` and `upgrade node`.
@@ -45,7 +45,7 @@ class TrialMethod(KubeadmMethod):
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Put the emulated version into kubeadm's configuration, then upgrade only the static pods."""
-        emulation = EmulationParams(minor=_previous_minor(to), since=self.setup.trial_since)
+        emulation = SetEmulation.Params(minor=_previous_minor(to), since=self.setup.trial_since)
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
         checks = ("components", "api", "etcd", "leaders")
         for node in self.control_planes:
@@ -54,11 +54,11 @@ class TrialMethod(KubeadmMethod):
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
             lane += self.after_hook(node.name)
-            lane.append(self.build.step(node.name, TidyParams(), FILE_S))
+            lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
             self.pause("first-control-plane", node.name)
 
-    def kubeadm_params(self, node: UpgradeNode, to: Version) -> KubeadmParams:
+    def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Skip everything that could not be rolled back."""
         params = super().kubeadm_params(node, to)
         options = (*params.options, *_KEPT_BACK[params.mode])
@@ -75,10 +75,10 @@ class FinishTrialMethod(KubeadmMethod):
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """End the trial, now that all downloads have succeeded, and upgrade as usual."""
-        self.build.add(self.control_planes[0].name, EmulationParams(minor=""), FILE_S)
+        self.build.add(self.control_planes[0].name, SetEmulation.Params(minor=""), FILE_S)
         super().upgrade_control_plane(to, first_workers)
 
-    def kubeadm_params(self, node: UpgradeNode, to: Version) -> KubeadmParams:
+    def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Leave the addons to the last control plane node."""
         # Source: kubeadm 1.36, `UnupgradedControlPlaneInstances`: it upgrades kube-proxy as soon as all API servers
         # have the same image. After a trial they do, even though some still emulate the old version.

@@ -20,9 +20,9 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups import recovery_set
 from orchestrator.maintenance.findings import unaccepted, worst_first
-from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE, StageFilesParams
-from orchestrator.maintenance.packages.steps import PrefetchParams
-from orchestrator.shell import script
+from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE, StageFiles
+from orchestrator.maintenance.packages.steps import PrefetchPackages
+from orchestrator.shell import invocation, script
 from orchestrator.text import without_passwords
 
 FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
@@ -63,11 +63,13 @@ def with_tried_data(
 
 def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
     """Return the first control plane node to get a version (not the etcd leader), and for a service its binary."""
-    for step in plan.steps_of(StageFilesParams):
+    for step in plan.steps_of(StageFiles.Params):
         for program in step.params.programs:
             if (program.name, program.version) == (API_SERVER, version):
                 return step.node, Path(program.path)
-    pulling = (s.node for s in plan.steps_of(PrefetchParams) if s.params.images and s.params.version == version)
+    pulling = (
+        s.node for s in plan.steps_of(PrefetchPackages.Params) if s.params.images and s.params.version == version
+    )
     return next(pulling, ""), None
 
 
@@ -92,12 +94,12 @@ def _try_image(
 
 def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:
     """Get an image as the upgrade would: from an archive of `--files`, else the registry. Return why that failed."""
-    host, staged = app.host(node), (s.params for s in plan.steps_of(StageFilesParams) if s.node == node)
+    host, staged = app.host(node), (s.params for s in plan.steps_of(StageFiles.Params) if s.node == node)
     if archive := next((each for params in staged for each in params.images if image in each.names), None):
-        argv = ["sh", "-c", IMPORT_IMAGE, "sh", *archive.images]
+        argv = invocation(IMPORT_IMAGE, images=archive.images)
         done = host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True)
     else:
-        done = host.run(["sh", "-c", _PULL_IMAGES, "sh", version], timeout_s=FETCH_S, repeatable=True)
+        done = host.run(invocation(_PULL_IMAGES, version=version), timeout_s=FETCH_S, repeatable=True)
     # Source: kubeadm ends each error with a line about stack traces.
     lines = [line for line in done.stderr.decode(errors="replace").splitlines() if "stack trace" not in line]
     return without_passwords(lines[-1] if lines else f"exit code {done.rc}")[:400] if done.rc else ""

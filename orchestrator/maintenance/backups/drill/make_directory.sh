@@ -1,4 +1,5 @@
 # $1 the parent; $2 the directory
+# Parameters: parent directory
 for attempt in 1 2 3; do
   mkdir -p -m 700 -- "$1"
   if mkdir -m 700 -- "$2"; then exit 0; fi

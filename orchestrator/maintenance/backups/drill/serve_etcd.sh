@@ -9,6 +9,7 @@
 # $1 directory; $2 binaries; $3 trailer: yes or no; $4 memory of etcd; $5 memory of an API server; $6 … for the next
 # script
 . ./at_exit.sh; . ./cluster/facts/frame.sh; . ./cluster/facts/layout.sh; . ./maintenance/etcd/member_tools.sh
+# Parameters: directory programs trailer memory room rest...
 umask 077
 dir=$1 programs=$2 trailer=$3 memory=$4 room=$5; shift 5
 started=

@@ -6,46 +6,43 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.clock import Clock
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys
 from orchestrator.maintenance.backups.drill.results import summary
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot, write_record
 from orchestrator.maintenance.backups.steps import has_problem, save_problem
-from orchestrator.maintenance.backups.take_snapshot import read_record, staged_snapshot, write_record
 from orchestrator.maintenance.snapshots.snapshot import examine
 from orchestrator.maintenance.storage.records import Drill
 
 
-class DrillParams(Params, frozen=True):
-    ACTION = "etcd.drill"
-
-    file: str
-
-
-class DrillSnapshot:
+class DrillSnapshot(Converge):
     """Restore the snapshot into a temporary etcd on its node, and write the result into its record.
 
     A failed drill does not fail this step, so the snapshot is still stored: see `backup.steps.CheckComplete`.
     """
 
-    params = DrillParams
+    name = "etcd.drill"
+    label = "test the snapshot"
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(StepParams, frozen=True):
+        file: str
 
-    def probe(self, reader: ClusterReader, step: Step[DrillParams]) -> Facts:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        drilled: bool
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         path = reader.local_file(step.params.file)
         record = read_record(path)
-        return {"drilled": bool(path and record and (record.drill or has_problem(path)))}
+        return self.Facts(drilled=bool(path and record and (record.drill or has_problem(path))))
 
-    def decide(self, facts: Facts, step: Step[DrillParams], previous: Previous) -> Decision:
-        return Done("already tested") if facts["drilled"] else Needed("restore it into a temporary etcd")
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Done("already tested") if facts.drilled else Needed("restore it into a temporary etcd")
 
-    def apply(self, writer: ClusterWriter, step: Step[DrillParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         path, record = staged_snapshot(writer, step.params.file)
         copy = VerifiedSnapshot(path, str(path), examine(path), record)
@@ -53,7 +50,7 @@ class DrillSnapshot:
         try:
             result = compare_keys(writer.host(step.node), copy, ServerLocation(step.node))
             text, ok, remedy = summary(result), result.ok, f"check etcd's health: {suggest.orchestrator('etcd status')}"
-            drill = Drill(at=self._clock.wall(), ok=ok, where=step.node, text=text)
+            drill = Drill(at=self.clock.wall(), ok=ok, where=step.node, text=text)
         except OrchestratorError as err:  # says nothing about the snapshot
             text, ok, remedy = str(err), False, err.remedy
         if not ok:

@@ -16,7 +16,7 @@ from orchestrator.maintenance.backups.repository import VerifiedSnapshot, defaul
 from orchestrator.maintenance.backups.steps import STAGING
 from orchestrator.maintenance.snapshots.contents import ROOT, parse_key
 from orchestrator.maintenance.snapshots.snapshot import entries
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 
 #: For the upload of a large snapshot, and for the whole script.
 SEND_S = SERVE_S = 1800.0
@@ -87,10 +87,12 @@ def run_on_temporary_server(
     owner, directory = "" if here else "root:root", f"{parent}/served-{secrets.token_hex(6)}"
     size = copy.snapshot.size_bytes
     programs, trailer = ":".join(map(str, location.programs)), "yes" if copy.trailer else "no"
-    memory_limits = (str(4 * size + (512 << 20)), str(2 * size + (1 << 30)))
-    argv = ["sh", "-c", job, "sh", directory, programs, trailer, *memory_limits, *words]
+    memory, room = str(4 * size + (512 << 20)), str(2 * size + (1 << 30))
+    argv = invocation(
+        job, directory=directory, programs=programs, trailer=trailer, memory=memory, room=room, rest=words
+    )
     stdin = "".join(f"{line}\n" for line in lines or ()).encode()
-    make_directory = ["sh", "-c", _MAKE_DIRECTORY, "sh", parent, directory]
+    make_directory = invocation(_MAKE_DIRECTORY, parent=parent, directory=directory)
     check_result(host, host.run(make_directory, timeout_s=30.0, sudo=not here))
     try:
         host.send(copy.path, f"{directory}/snapshot.db", mode=0o600, owner=owner, timeout_s=SEND_S)
@@ -114,7 +116,7 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
                 remedy="pass the API server's EncryptionConfiguration; the recovery set contains it",
             ) from err
     if not location.programs:
-        done = host.run(["sh", "-c", MANIFEST], timeout_s=30.0, sudo=not location.here, repeatable=True)
+        done = host.run(invocation(MANIFEST), timeout_s=30.0, sudo=not location.here, repeatable=True)
         text = check_result(host, done).text
         files["manifest"] = text.encode()
         files["keys-at"] = recovery_set.encryption_config_path(text).encode()

@@ -18,8 +18,8 @@ from orchestrator.maintenance.eviction.moved_pods import lost_service_labels, re
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+    from orchestrator.engine.actions import StepContext
     from orchestrator.engine.parallel import Workers
-    from orchestrator.engine.runner import StepContext
     from orchestrator.kube.model import MoveRecord, Pod
     from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
     from orchestrator.maintenance.drain.eviction_queue import EvictionQueue

@@ -14,7 +14,7 @@ from orchestrator.maintenance.eviction.moved_pods import record_of_move
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from orchestrator.engine.runner import StepContext
+    from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
     from orchestrator.maintenance.eviction.handling import Handling

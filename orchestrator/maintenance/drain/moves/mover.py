@@ -21,8 +21,8 @@ from orchestrator.maintenance.eviction.moved_pods import HASH_LABEL, lost_servic
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, MutableMapping
 
+    from orchestrator.engine.actions import StepContext
     from orchestrator.engine.parallel import Workers
-    from orchestrator.engine.runner import StepContext
     from orchestrator.kube.model import Pod, PodChange
     from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
     from orchestrator.maintenance.drain.eviction_queue import EvictionQueue

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.actions import Converge
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable
 from orchestrator.maintenance.drain.moves.give_back import give_back, moving_pods
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.forecast.survey import survey_node
 
 if TYPE_CHECKING:
-    from orchestrator.engine.runner import StepContext
+    from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
 #: A drain in which no further pod starts to move.
@@ -27,29 +28,30 @@ _FLAGS = DrainParams(
 )
 
 
-class EndMovesParams(Params, frozen=True):
-    """Clean up the moves that a drain has started."""
-
-    ACTION = "node.end_moves"
-
-
-class EndMoves:
+class EndMoves(Converge):
     """Return the pods that a run took out of their ReplicaSets, or evict them if they have been replaced."""
 
-    params = EndMovesParams
+    name = "node.end_moves"
+    label = "return pods to their ReplicaSets"
 
-    def probe(self, reader: KubeReader, step: Step[EndMovesParams]) -> Facts:
-        return {"moving": [pod.key for pod in moving_pods(reader, step.node)]}
+    class Params(StepParams, frozen=True):
+        """Clean up the moves that a drain has started."""
 
-    def decide(self, facts: Facts, step: Step[EndMovesParams], previous: Previous) -> Decision:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        moving: list[str]  # the pods that have left their ReplicaSets
+
+    def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
+        return self.Facts(moving=[pod.key for pod in moving_pods(reader, step.node)])
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Return Needed while a pod is without its ReplicaSet."""
-        count = len(facts["moving"])
+        count = len(facts.moving)
         if not count:
             return Done("no pod has left its ReplicaSet")
         left = "1 pod has left its ReplicaSet" if count == 1 else f"{count} pods have left their ReplicaSets"
         return Needed(left, again=True)
 
-    def apply(self, writer: KubeWriter, step: Step[EndMovesParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         try:
             handlings = survey_node(writer, step.node, _FLAGS, run.clock.wall()).handlings_on(step.node)
         except (ApiError, FactUnreadable):  # all pods go back to their ReplicaSets

@@ -3,6 +3,7 @@
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
 . ./at_exit.sh; . ./maintenance/packages/minors.sh; . ./maintenance/machines/add/package_of.sh; . ./cluster/facts/layout.sh
 . ./maintenance/packages/containerd.sh
+# Parameters: minor source?
 command -v tar > /dev/null || { echo "this host has no tar: install it, then resume" >&2; exit 1; }
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'

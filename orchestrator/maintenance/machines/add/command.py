@@ -45,7 +45,7 @@ from orchestrator.maintenance.machines.distribution import refuse_rancher
 from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
 from orchestrator.maintenance.packages.sources import DNF, FILES, SOURCES
-from orchestrator.maintenance.packages.staging_steps import StageFilesParams
+from orchestrator.maintenance.packages.staging_steps import StageFiles
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.output.text import count
 from orchestrator.text import elapsed
@@ -140,7 +140,7 @@ def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -
     wanted, plane = _parsed(version), machine.role == planner.CONTROL_PLANE
     programs = tuple(files.program(name, wanted, machine.architecture) for name in KUBERNETES)
     images = files.images_of_node(wanted, machine.architecture, control_plane=plane)
-    return replace(machine, files=StageFilesParams(programs=programs, images=images))
+    return replace(machine, files=StageFiles.Params(programs=programs, images=images))
 
 
 def _check(options: AddOptions) -> None:

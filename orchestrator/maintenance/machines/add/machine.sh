@@ -1,4 +1,5 @@
 # $1 the plan's name. The arguments of a script follow.
+# Parameters: plan
 set -eu; umask 022
 plan=$1; shift
 . ./maintenance/machines/add/places.sh; . ./cluster/facts/processes.sh

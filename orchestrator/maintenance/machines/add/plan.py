@@ -13,10 +13,10 @@ from orchestrator.accepting import accepted_subjects
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.eviction.params import AT_RISK
-from orchestrator.maintenance.health.health_gate import GateParams
-from orchestrator.maintenance.machines.add.steps import JoinParams, LabelParams, PrepareParams, UndoParams
-from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFilesParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.machines.add.steps import JoinCluster, LabelNode, PrepareMachine, UndoMachine
+from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
+from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.transport.locate import node_at_destination
 
 KIND = "node-add"
@@ -43,7 +43,7 @@ class NewMachine:
     role: str  # one of `ROLES`
     host: str  # as for ssh: `[user@]host[:port]`
     architecture: str = ""  # as Go names it
-    files: StageFilesParams | None = None  # the binaries and images that it gets instead of packages
+    files: StageFiles.Params | None = None  # the binaries and images that it gets instead of packages
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,9 @@ def add_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> I
 
 def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
     """Yield the steps that install the container runtime and Kubernetes. They do not change the cluster."""
-    yield build.step(machine.name, PrepareParams(**_common(machine, request), files=bool(machine.files)), PREPARE_S)
+    yield build.step(
+        machine.name, PrepareMachine.Params(**_common(machine, request), files=bool(machine.files)), PREPARE_S
+    )
     if machine.files:
         yield build.step(machine.name, structs.replace(machine.files, **place_of(machine)), STAGE_FILES_S)
 
@@ -97,11 +99,11 @@ def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) 
 def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
     """Yield the steps that turn a prepared host into a Ready node."""
     common, plane = _common(machine, request), machine.role == CONTROL_PLANE
-    join = JoinParams(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
+    join = JoinCluster.Params(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
     yield build.step(machine.name, join, JOIN_S)
     if request.labels:
-        yield build.step(machine.name, LabelParams(**common, labels=request.labels), FILE_S)
-    gate = GateParams(
+        yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), FILE_S)
+    gate = HealthGate.Params(
         checks=("node", *(("components", "api", "etcd") if plane else ()), "daemons", "kubelet", "pods"),
         version=request.version,
         control_planes=(*request.control_planes, machine.name) if plane else request.control_planes,
@@ -110,7 +112,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
         **place_of(machine),
     )
     yield build.step(machine.name, gate, GATE_S)
-    yield build.step(machine.name, TidyParams(**place_of(machine)), FILE_S)
+    yield build.step(machine.name, TidyHost.Params(**place_of(machine)), FILE_S)
 
 
 def place_of(machine: NewMachine) -> dict[str, Any]:
@@ -133,8 +135,8 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     Refuse if all of them have finished.
     """
     build = PlanBuilder(of_run=run)
-    begun = [step for step in plan.steps_of(PrepareParams) if step.id in previous]
-    serving = {step.node for step in plan.steps_of(TidyParams) if step.id in previous}
+    begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in previous]
+    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in previous}
     if begun and serving >= {step.node for step in begun}:
         names = [step.node for step in begun]
         raise Refused(
@@ -143,6 +145,8 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
         )
     for step in reversed(begun):
         if step.node not in serving:
-            params = {name: getattr(step.params, name) for name in UndoParams.__struct_fields__ if name != "of_run"}
-            build.add(step.node, UndoParams(**params), UNDO_S)
+            params = {
+                name: getattr(step.params, name) for name in UndoMachine.Params.__struct_fields__ if name != "of_run"
+            }
+            build.add(step.node, UndoMachine.Params(**params), UNDO_S)
     return build.plan("release", f"release {run}")

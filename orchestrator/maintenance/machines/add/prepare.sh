@@ -1,6 +1,7 @@
 # $1 the Kubernetes version, in the package manager's syntax; empty if binaries follow. $2 the version of those binaries
 # Source: Kubernetes' documentation, "Container Runtimes" and "Installing kubeadm".
 . ./maintenance/machines/add/machine.sh; . ./maintenance/system/os_family.sh; . ./at_exit.sh; . ./maintenance/packages/minors.sh; . ./maintenance/packages/patient.sh; . ./maintenance/machines/add/dnf/note.sh
+# Parameters: version release?
 own "$added"
 version=$1 release=${2:-} cluster=$added/cluster
 rm -rf -- "$cluster"; mkdir -m 700 -- "$cluster"

@@ -1,3 +1,4 @@
 # $1 … its arguments
 . ./cluster/facts/own_api.sh
+# Parameters: arguments...
 own_api "$@"

@@ -9,18 +9,27 @@ import secrets
 import string
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Any
 from urllib.parse import urlsplit
 
 from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts.kubeadm import parse_complaints
 from orchestrator.cluster.facts.packages import pattern
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import Completed, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import minor
@@ -43,7 +52,7 @@ from orchestrator.maintenance.machines.add.facts import (
 from orchestrator.maintenance.packages.sources import FILES, SOURCES
 from orchestrator.maintenance.packages.steps import host_facts, job_status, run_job, target_version
 from orchestrator.output.text import count
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 
 SHORT_S = 60.0
 #: How often a booting host is checked. One check waits up to 20 s.
@@ -60,7 +69,7 @@ OPEN = script(__file__, "create_token.sh")
 CLOSE = script(__file__, "delete_token.sh")
 
 
-class AddParams(Params, frozen=True, kw_only=True):
+class AddParams(StepParams, frozen=True, kw_only=True):
     """The host, and the cluster around it."""
 
     version: str  # of Kubernetes
@@ -72,49 +81,63 @@ def token_id(step: Step[Any]) -> str:
     return hashlib.sha256(f"{step.params.plan}/{step.node}".encode()).hexdigest()[:6]
 
 
-class PrepareParams(AddParams, frozen=True, kw_only=True):
-    """The host."""
-
-    ACTION = "machine.prepare"
-
-    files: bool = False  # binaries follow, so no Kubernetes package is installed
-
-
-class PrepareMachine:
+class PrepareMachine(Converge):
     """Install the container runtime and Kubernetes on a fresh host, with the settings of the cluster's other nodes."""
 
-    params = PrepareParams
+    name = "machine.prepare"
+    label = "prepare the host"
 
-    def probe(self, reader: ClusterReader, step: Step[PrepareParams]) -> Facts:
+    class Params(AddParams, frozen=True, kw_only=True):
+        """The host."""
+
+        files: bool = False  # binaries follow, so no Kubernetes package is installed
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        own: bool  # this plan has claimed the host
+        prepared: bool
+        occupied: list[str]  # what shows that the host is in use
+        enforcing: bool  # SELinux is enforcing
+        family: str  # its package manager
+        trace: str  # the `JobStatus.state` of the installation
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         state = parse_machine(step.node, reader.ask(step.node, MACHINE, step.params.plan))
-        return {**_plain(asdict(state)), "trace": job_status(reader, step).state}
+        return self.Facts(
+            own=state.own,
+            prepared=state.prepared,
+            occupied=list(state.occupied),
+            enforcing=state.enforcing,
+            family=state.family,
+            trace=job_status(reader, step).state,
+        )
 
-    def decide(self, facts: Facts, step: Step[PrepareParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked on a host that is in use."""
-        if facts["prepared"]:
+        if facts.prepared:
             return Done("installed")
-        if not facts["own"] and facts["occupied"]:
-            return Blocked(f"{step.node} is in use: found {', '.join(facts['occupied'])}", _OTHER_HOST)
+        if not facts.own and facts.occupied:
+            return Blocked(f"{step.node} is in use: found {', '.join(facts.occupied)}", _OTHER_HOST)
         more = "the kubelet's unit" if step.params.files else f"Kubernetes {step.params.version}"
-        selinux = "; SELinux gets the same mode as on the control plane" if facts["enforcing"] else ""
+        selinux = "; SELinux gets the same mode as on the control plane" if facts.enforcing else ""
         return Needed(f"install containerd and {more}{selinux}", again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[PrepareParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         p, version = step.params, target_version(step)
-        if facts["trace"] != "running":
-            if not facts["own"]:
+        if facts.trace != "running":
+            if not facts.own:
                 _check_machine(writer, step)
             run.guard()
-            _run(writer, step, CLAIM, p.plan)
-            source = writer.host(p.control_planes[0])
-            # The repositories may have credentials.
-            argv = ["sh", "-c", SETTINGS, "sh", minor(version), *(["files"] if p.files else [])]
-            done = check_result(source, source.run(argv, timeout_s=SHORT_S, repeatable=True, private=True))
+            _claim(writer, step)
+            collect = invocation(SETTINGS, minor=minor(version), source=["files"] if p.files else [])
+            done = run_command(writer, p.control_planes[0], collect, timeout_s=SHORT_S, private=True)
             _write(writer, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
-        argv = ["sh", "-c", PREPARE, "sh", p.plan, *(("", str(version)) if p.files else (pattern(version),))]
+        if p.files:
+            argv = invocation(PREPARE, plan=p.plan, version="", release=str(version))
+        else:
+            argv = invocation(PREPARE, plan=p.plan, version=pattern(version))
         done = _run_to_end(writer, step, argv, run)
         _check_passwords(step, done)
-        remedy = f"check {SOURCES.get(facts['family'], FILES).checks} on {step.node}, then resume or undo the run"
+        remedy = f"check {SOURCES.get(facts.family, FILES).checks} on {step.node}, then resume or undo the run"
         # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
         if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
             remedy = f"on {step.node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
@@ -130,7 +153,7 @@ def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
     return state
 
 
-def _check_machine(reader: ClusterReader, step: Step[PrepareParams]) -> None:
+def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> None:
     """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
     p, plane = step.params, step.params.control_planes[0]
     cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
@@ -141,7 +164,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareParams]) -> None:
         raise Refused(f"{step.node}: {problem[0]}", remedy=problem[1])
 
 
-def _check_passwords(step: Step[PrepareParams], done: Completed) -> None:
+def _check_passwords(step: Step[PrepareMachine.Params], done: Completed) -> None:
     """Raise an error with the apt source that requires a password. Passwords are not copied from other hosts."""
     # Source: apt_auth.conf(5).
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
@@ -157,60 +180,67 @@ def _check_passwords(step: Step[PrepareParams], done: Completed) -> None:
         )
 
 
-class JoinParams(AddParams, frozen=True, kw_only=True):
-    """What the new node gets."""
-
-    ACTION = "machine.join"
-    RESULT = "added"
-
-    taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
-    accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
-
-
-class JoinCluster:
+class JoinCluster(Converge):
     """Join the host with kubeadm, using a token that is deleted afterwards.
 
     A new control plane node gets the shared certificates over this program's connections to both hosts. kubeadm's
     `--upload-certs` would store them in the cluster, and need a second secret.
     """
 
-    params = JoinParams
+    name = "machine.join"
+    label = "join the cluster"
 
-    def probe(self, reader: ClusterReader, step: Step[JoinParams]) -> Facts:
+    class Params(AddParams, frozen=True, kw_only=True):
+        """What the new node gets."""
+
+        RESULT = "added"
+
+        taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
+        accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        joining: bool  # kubeadm has been started on the host
+        joined: bool
+        token: bool  # the step's bootstrap token exists
+        node: bool  # the cluster has a node with this name
+        lacking: list[str]  # the etcd members that are not healthy
+        trace: str  # the `JobStatus.state` of `kubeadm join`
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         p = step.params
         machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
         plane = p.control_planes[0]
         cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
         _, lacking = _members(reader, step) if p.control_plane else ((), ())
-        return {
-            "joining": machine.joining,
-            "joined": machine.joined,
-            "token": cluster.token,
-            "node": cluster.node,
-            "lacking": list(lacking),
-            "trace": job_status(reader, step).state,
-        }
+        return self.Facts(
+            joining=machine.joining,
+            joined=machine.joined,
+            token=cluster.token,
+            node=cluster.node,
+            lacking=list(lacking),
+            trace=job_status(reader, step).state,
+        )
 
-    def decide(self, facts: Facts, step: Step[JoinParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked while etcd would reject a new member. Done when the node is registered and the token is gone."""
-        if facts["joined"] and facts["node"]:
-            return Needed("delete its token", again=True) if facts["token"] else Done("joined")
-        if facts["joined"]:
+        if facts.joined and facts.node:
+            return Needed("delete its token", again=True) if facts.token else Done("joined")
+        if facts.joined:
             return Needed("its kubelet has not registered yet")
-        if facts["node"] and not facts["joining"]:
+        if facts.node and not facts.joining:
             return Blocked(f"a node named {step.node} already exists", _OTHER_HOST)
-        if facts["lacking"] and facts["trace"] != "running":
-            why = f"etcd cannot accept a new member: {'; '.join(facts['lacking'])}"
+        if facts.lacking and facts.trace != "running":
+            why = f"etcd cannot accept a new member: {'; '.join(facts.lacking)}"
             return Blocked(why, f"check `{suggest.orchestrator('etcd status')}` and fix etcd, then resume")
         return Needed(f"as a {'control plane node' if step.params.control_plane else 'worker'}", again=True)
 
-    def apply(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         try:
-            if not facts["joined"]:
-                if facts["trace"] != "running":
+            if not facts.joined:
+                if facts.trace != "running":
                     self._open(writer, step, facts)
-                done = _run_to_end(writer, step, ["sh", "-c", JOIN, "sh", step.params.plan], run)
+                done = _run_to_end(writer, step, invocation(JOIN, plan=step.params.plan), run)
                 _check_kubeadm(writer, step, done)
         except BaseException:
             with suppress(OrchestratorError):  # the token expires in minutes; `resume` and `undo` also delete it
@@ -218,24 +248,24 @@ class JoinCluster:
             raise
         _close(writer, step)
 
-    def _open(self, writer: ClusterWriter, step: Step[JoinParams], facts: Facts) -> None:
+    def _open(self, writer: ClusterWriter, step: Step[Params], facts: Facts) -> None:
         """Create the token, and write kubeadm's configuration to the host's tmpfs."""
         p, identity = step.params, token_id(step)
-        _run(writer, step, CLAIM, p.plan)
-        if facts["joining"]:  # kubeadm starts over, and the member's data is gone
+        _claim(writer, step)
+        if facts.joining:  # kubeadm starts over, and the member's data is gone
             _remove_members(writer, step)
-        plane = writer.host(p.control_planes[0])
-        cluster = parse_cluster(plane.name, writer.ask(plane.name, CLUSTER, identity, step.node))
+        plane = p.control_planes[0]
+        drop_cached_facts(writer, plane)
+        cluster = parse_cluster(plane, writer.ask(plane, CLUSTER, identity, step.node))
         secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
-        argv = ["sh", "-c", OPEN, "sh", identity, step.node if facts["joining"] else ""]
-        check_result(plane, plane.run(argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S, repeatable=True))
-        flags = read_kubelet_flags(writer, step.node, plane.name, cluster)
+        argv = invocation(OPEN, token_id=identity, delete_node=step.node if facts.joining else "")
+        run_command(writer, plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
+        flags = read_kubelet_flags(writer, step.node, plane, cluster)
         pins = _pins(cluster.ca_pem)
         settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
         _write(writer, step, f"/run/orchestrator-{p.plan}/join.yaml", json.dumps(settings).encode())
         if p.control_plane:  # last: the keys of the cluster do not stay on a host because something else has failed
-            argv = ["sh", "-c", CERTIFICATES]
-            shared = check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True, private=True))
+            shared = run_command(writer, plane, invocation(CERTIFICATES), timeout_s=SHORT_S, private=True)
             _write(writer, step, f"/run/orchestrator-{p.plan}/certificates.tar", shared.stdout)
 
 
@@ -250,7 +280,7 @@ def read_kubelet_flags(reader: ClusterReader, host: str, plane: str, cluster: Cl
     return flags
 
 
-def _check_kubeadm(writer: ClusterWriter, step: Step[JoinParams], done: Completed) -> None:
+def _check_kubeadm(writer: ClusterWriter, step: Step[JoinCluster.Params], done: Completed) -> None:
     """Raise an error with kubeadm's failed checks, or with the end of its output."""
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
     failed = [complaint for complaint in parse_complaints(output) if complaint.fatal] if done.rc else []
@@ -266,7 +296,7 @@ def _check_kubeadm(writer: ClusterWriter, step: Step[JoinParams], done: Complete
 
 
 def join_configuration(
-    step: Step[JoinParams], token: str, endpoint: str, pins: Sequence[str], flags: Mapping[str, str]
+    step: Step[JoinCluster.Params], token: str, endpoint: str, pins: Sequence[str], flags: Mapping[str, str]
 ) -> dict[str, Any]:
     """Return kubeadm's JoinConfiguration, with flags for the kubelet."""
     # Source: kubeadm, `v1beta4`, which is there since 1.31 and takes flags as a list, and `v1beta3`.
@@ -302,91 +332,93 @@ def _pins(ca: str) -> list[str]:
     return [f"sha256:{hashlib.sha256(key).hexdigest()}" for key in keys]
 
 
-class LabelParams(AddParams, frozen=True, kw_only=True):
-    """`labels` as `KEY=VALUE`."""
-
-    ACTION = "machine.label"
-
-    labels: tuple[str, ...]
-
-
-class LabelNode:
+class LabelNode(Converge):
     """Set labels. A kubelet may not give itself all of them. Source: Kubernetes, admission plugin NodeRestriction."""
 
-    params = LabelParams
+    name = "machine.label"
+    label = "set labels"
 
-    def probe(self, reader: ClusterReader, step: Step[LabelParams]) -> Facts:
+    class Params(AddParams, frozen=True, kw_only=True):
+        """`labels` as `KEY=VALUE`."""
+
+        labels: tuple[str, ...]
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        labels: list[str]  # as `KEY=VALUE`
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         node = find_node(reader, step.node)
-        return {"labels": [f"{key}={value}" for key, value in node.labels.items()] if node else []}
+        return self.Facts(labels=[f"{key}={value}" for key, value in node.labels.items()] if node else [])
 
-    def decide(self, facts: Facts, step: Step[LabelParams], previous: Previous) -> Decision:
-        missing = [label for label in step.params.labels if label not in facts["labels"]]
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        missing = [label for label in step.params.labels if label not in facts.labels]
         return Needed(f"set {', '.join(missing)}") if missing else Done("set")
 
-    def apply(self, writer: ClusterWriter, step: Step[LabelParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        plane = writer.host(step.params.control_planes[0])
         words = ["label", "--overwrite", "node", step.node, *step.params.labels]
-        argv = ["sh", "-c", script(__file__, "run_kubectl.sh"), "sh", *words]
-        check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True))
+        argv = invocation(script(__file__, "run_kubectl.sh"), arguments=words)
+        run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)
 
 
-class UndoParams(AddParams, frozen=True):
-    """The host."""
-
-    ACTION = "machine.undo"
-
-
-class UndoMachine:
+class UndoMachine(Converge):
     """Delete the token and the node, and return the host to its previous state."""
 
-    params = UndoParams
+    name = "machine.undo"
+    label = "clean the host"
 
-    def probe(self, reader: ClusterReader, step: Step[UndoParams]) -> Facts:
+    class Params(AddParams, frozen=True):
+        """The host."""
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        own: bool  # the plan has claimed the host
+        joining: bool  # kubeadm has been started there
+        node: bool
+        pods: list[str]  # the workloads' pods on the node
+        token: bool  # the bootstrap token exists
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         p, node = step.params, find_node(reader, step.node)
         machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
         plane = p.control_planes[0]
         pods = reader.pods_on(step.node).pods if node else ()
-        return {
-            "own": machine.own,
-            "joining": machine.joining,
-            "node": node is not None,
-            "pods": [
+        return self.Facts(
+            own=machine.own,
+            joining=machine.joining,
+            node=node is not None,
+            pods=[
                 pod.key
                 for pod in pods
                 if not (pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _OWN_PODS))
             ],
-            "token": parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node)).token,
-        }
+            token=parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node)).token,
+        )
 
-    def decide(self, facts: Facts, step: Step[UndoParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked while the node runs workloads."""
-        if not facts["own"] and not facts["token"]:
+        if not facts.own and not facts.token:
             return Done("the host is clean")
-        if facts["joining"] and facts["pods"]:
+        if facts.joining and facts.pods:
             return Blocked(
-                f"{step.node} runs {count(len(facts['pods']), 'pod')}, such as {facts['pods'][0]}",
+                f"{step.node} runs {count(len(facts.pods), 'pod')}, such as {facts.pods[0]}",
                 f"drain it with `{suggest.orchestrator('drain', step.node, '--ignore-daemonsets')}`, then undo the run "
                 "again",
             )
-        return Needed("remove what was installed, and the node" if facts["joining"] else "remove what was installed")
+        return Needed("remove what was installed, and the node" if facts.joining else "remove what was installed")
 
-    def apply(self, writer: ClusterWriter, step: Step[UndoParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         _close(writer, step)
         _remove_members(writer, step)
-        _run(writer, step, UNDO, step.params.plan, timeout_s=step.timeout_s or 0.0)
-        if facts["joining"]:
+        argv, remedy = invocation(UNDO, plan=step.params.plan), f"fix that on {step.node}, then try again"
+        run_command(writer, step.node, argv, timeout_s=step.timeout_s or 0.0, remedy=remedy)
+        if facts.joining:
             _close(writer, step, node=step.node)
 
 
 _OTHER_HOST = "use a fresh host; to clean a former node, run `kubeadm reset` and remove /etc/kubernetes"
 #: Controllers whose pods do not move. Source: the owner of a static pod's mirror is its node.
 _OWN_PODS = ("DaemonSet", "Node")
-
-
-def _plain(facts: dict[str, Any]) -> dict[str, Any]:
-    return {name: list(value) if isinstance(value, tuple) else value for name, value in facts.items()}
 
 
 def _members(reader: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tuple[str, ...]]:
@@ -405,16 +437,14 @@ def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
     if not step.params.control_plane:
         return
     for member in _members(writer, step)[0]:
-        plane = writer.host(step.params.control_planes[0])
-        done = plane.run(["sh", "-c", ETCDCTL, "sh", "20s", "member", "remove", f"{member:x}"], timeout_s=SHORT_S)
-        check_result(plane, done, remedy=f"check `{suggest.orchestrator('etcd status')}`, then try again")
+        argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
+        remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
+        run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
 
 
-def _run(writer: ClusterWriter, step: Step[Any], shell: str, *words: str, timeout_s: float = SHORT_S) -> Completed:
-    """Run a script on the new machine that may run twice."""
-    host = writer.host(step.node)
-    done = host.run(["sh", "-c", shell, "sh", *words], timeout_s=timeout_s, repeatable=True)
-    return check_result(host, done, remedy=f"fix that on {step.node}, then try again")
+def _claim(writer: ClusterWriter, step: Step[Any]) -> None:
+    remedy = f"fix that on {step.node}, then try again"
+    run_command(writer, step.node, invocation(CLAIM, plan=step.params.plan), timeout_s=SHORT_S, remedy=remedy)
 
 
 def _run_to_end(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
@@ -432,7 +462,5 @@ def _write(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) ->
 
 def _close(writer: ClusterWriter, step: Step[Any], node: str = "") -> None:
     """Delete the token, and the Node object if it is named."""
-    plane = writer.host(step.params.control_planes[0])
-    argv = ["sh", "-c", CLOSE, "sh", token_id(step), node]
-    check_result(plane, plane.run(argv, timeout_s=SHORT_S, repeatable=True))
-    writer.host(plane.name)  # drops cached facts
+    argv = invocation(CLOSE, token_id=token_id(step), delete_node=node)
+    run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)

@@ -33,8 +33,8 @@ from orchestrator.maintenance.machines.remove.plan import RemoveRequest, RemoveT
 from orchestrator.maintenance.machines.remove.steps import (
     LEFT,
     SERVER,
-    LeaveEtcdParams,
-    ResetHostParams,
+    LeaveEtcd,
+    ResetHost,
     ask_api_servers,
     repair_api_hint,
 )
@@ -81,8 +81,8 @@ def prepare(
 def summary(plan: Plan, cluster: str) -> str:
     """Return the text above the confirmation. It lists every node, because a selector may have chosen them."""
     nodes = plan.nodes()
-    is_reachable = any(plan.steps_of(ResetHostParams))
-    members = [step.node for step in plan.steps_of(LeaveEtcdParams)]
+    is_reachable = any(plan.steps_of(ResetHost.Params))
+    members = [step.node for step in plan.steps_of(LeaveEtcd.Params)]
     steps = ["Drain the node"] if is_reachable else []
     if members:
         steps.append(f"Remove its etcd member ({', '.join(members)})")

@@ -8,17 +8,17 @@ from typing import Any
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, empty_node, end_moves
-from orchestrator.maintenance.eviction.cordon_steps import CordonParams
+from orchestrator.maintenance.eviction.cordon_steps import Cordon, was_unschedulable
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.machines.remove.steps import (
     DETACH_S,
-    DeleteNodeParams,
-    DetachParams,
-    LeaveEtcdParams,
-    ResetHostParams,
-    ReturnNodeParams,
+    DeleteNode,
+    LeaveEtcd,
+    ResetHost,
+    ReturnNode,
+    WaitForVolumes,
 )
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "node-remove"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
@@ -61,16 +61,16 @@ def remove_steps(
             yield _cordon(build, name, request)
         yield from empty_node(build, name, request.flags, request.drain_timeout_s)
         drained = build.latest(name, DrainParams)
-        yield build.step(name, DetachParams(), DETACH_S + PATCH_TIMEOUT_S)
+        yield build.step(name, WaitForVolumes.Params(), DETACH_S + PATCH_TIMEOUT_S)
     if target.ids:
-        leave = LeaveEtcdParams(
+        leave = LeaveEtcd.Params(
             member=target.member, peers=target.peers, old=target.ids, unreachable=not target.answers, takes_out=True
         )
         yield build.step(name, leave, MEMBER_S)
     if target.answers:
-        yield build.step(name, ResetHostParams(drained=drained, takes_out=True), RESET_S)
-        yield build.step(name, TidyParams(), FILE_S)
-    yield build.step(name, DeleteNodeParams(), PATCH_TIMEOUT_S)
+        yield build.step(name, ResetHost.Params(drained=drained, takes_out=True), RESET_S)
+        yield build.step(name, TidyHost.Params(), FILE_S)
+    yield build.step(name, DeleteNode.Params(), PATCH_TIMEOUT_S)
 
 
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
@@ -86,17 +86,17 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
-    build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNodeParams)), ""))
+    build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), ""))
     end_moves(build, plan, previous)
-    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcdParams) if step.id in previous}
-    resets = {step.node: step.id for step in plan.steps_of(ResetHostParams) if step.id in previous}
+    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in previous}
+    resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in previous}
     found = {
-        step.node: previous[step.id]["unschedulable"] for step in plan.steps_of(CordonParams) if step.id in previous
+        step.node: was_unschedulable(previous, step.id) for step in plan.steps_of(Cordon.Params) if step.id in previous
     }
     steps = (
         build.step(
             node,
-            ReturnNodeParams(
+            ReturnNode.Params(
                 found_unschedulable=found.get(node, False),
                 old=leaving[node].old if node in leaving else (),
                 reset=resets.get(node, ""),
@@ -112,5 +112,5 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def _cordon(build: PlanBuilder, node: str, request: RemoveRequest) -> Step[CordonParams]:
-    return build.step(node, CordonParams(owner=request.owner, reason="node remove"), PATCH_TIMEOUT_S)
+def _cordon(build: PlanBuilder, node: str, request: RemoveRequest) -> Step[Cordon.Params]:
+    return build.step(node, Cordon.Params(owner=request.owner, reason="node remove"), PATCH_TIMEOUT_S)

@@ -10,13 +10,13 @@ from orchestrator.engine.plan import Plan, Previous, Step
 from orchestrator.maintenance.drain import plan as cordons
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.machines.add import plan as add
-from orchestrator.maintenance.machines.add.steps import PrepareParams
+from orchestrator.maintenance.machines.add.steps import PrepareMachine
 from orchestrator.maintenance.machines.remove import plan as remove
-from orchestrator.maintenance.machines.remove.steps import DeleteNodeParams
-from orchestrator.maintenance.machines.replace.steps import CreateParams, DestroyParams
-from orchestrator.maintenance.rolling.hooks import TidyParams
+from orchestrator.maintenance.machines.remove.steps import DeleteNode
+from orchestrator.maintenance.machines.replace.steps import CreateMachine, DestroyMachine
 from orchestrator.maintenance.rolling.machines import Machines
 from orchestrator.maintenance.rolling.plan import MaintenanceSteps
+from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: Seconds for the checks around a user command.
 COMMAND_EXTRA_S = 60.0
@@ -65,7 +65,7 @@ def _join(
 ) -> Iterator[Step[Any]]:
     """Create the machine if necessary, and make it a node with the labels and taints of the old worker."""
     if machines.create:
-        create = CreateParams(
+        create = CreateMachine.Params(
             argv=machines.create, run_timeout_s=machines.timeout_s, replaces=one.old, version=request.version
         )
         yield steps.build.step(one.new.name, create, machines.timeout_s + COMMAND_EXTRA_S)
@@ -86,7 +86,7 @@ def _leave(
         if step.action == DrainParams.ACTION:
             yield steps.gate(one.old, "settled", "owners", "budgets", version=request.version, serving=new)
     if machines.destroy:
-        destroy = DestroyParams(
+        destroy = DestroyMachine.Params(
             argv=machines.destroy,
             run_timeout_s=machines.timeout_s,
             removed=removed,
@@ -98,9 +98,9 @@ def _leave(
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
-    old = {step.node for step in plan.steps_of(DeleteNodeParams)}
-    new = {step.node for step in plan.steps_of(PrepareParams)}
-    serving = {step.node for step in plan.steps_of(TidyParams) if step.id in previous}  # the last step of a lane
+    old = {step.node for step in plan.steps_of(DeleteNode.Params)}
+    new = {step.node for step in plan.steps_of(PrepareMachine.Params)}
+    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in previous}  # the last step of a lane
     parts = (
         cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), previous),
         remove.undo(run, _lanes_of(plan, old), previous),

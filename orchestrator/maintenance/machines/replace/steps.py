@@ -12,9 +12,18 @@ from orchestrator.cluster import created
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.decoding import decoder
+from orchestrator.engine.actions import Converge, RunOnce, StepContext
 from orchestrator.engine.host import Completed, check_result
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import CommandFailed
 
 
@@ -24,35 +33,36 @@ class MachineAnswer(msgspec.Struct, frozen=True):
     address: str = ""
 
 
-class CreateParams(Params, frozen=True):
-    """The command that creates the machine."""
-
-    ACTION = "replace.create"
-
-    argv: tuple[str, ...]
-    run_timeout_s: float
-    replaces: str  # the old node
-    version: str  # the version of Kubernetes that the new node will have
-
-
-class CreateMachine:
+class CreateMachine(Converge):
     """Create a machine with the user's command. After a crash, the command runs again."""
 
-    params = CreateParams
+    name = "replace.create"
+    label = "create a machine"
 
     creates_host = True
 
-    def probe(self, reader: ClusterReader, step: Step[CreateParams]) -> Facts:
+    class Params(StepParams, frozen=True):
+        """The command that creates the machine."""
+
+        argv: tuple[str, ...]
+        run_timeout_s: float
+        replaces: str  # the old node
+        version: str  # the version of Kubernetes that the new node will have
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        address: str | None  # None until this plan has created the machine
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read what the command returned in this run."""
         machine = created.read(reader.local_file(created.file_name(step.node)))
-        return {"address": machine.address if machine and machine.plan == step.params.plan else None}
+        return self.Facts(address=machine.address if machine and machine.plan == step.params.plan else None)
 
-    def decide(self, facts: Facts, step: Step[CreateParams], previous: Previous) -> Decision:
-        if facts["address"] is None:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.address is None:
             return Needed(f"a machine for {step.node}, to replace {step.params.replaces}")
-        return Done(f"its address is {facts['address']}")
+        return Done(f"its address is {facts.address}")
 
-    def apply(self, writer: ClusterWriter, step: Step[CreateParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
         request = {"name": step.node, "replaces": params.replaces, "version": params.version}
         done = _call(writer, params, request, run)
@@ -69,47 +79,48 @@ class CreateMachine:
         created.save(writer.local_path(created.file_name(step.node)), machine)
 
 
-class DestroyParams(Params, frozen=True):
-    """The command that destroys the machine."""
-
-    ACTION = "replace.destroy"
-
-    argv: tuple[str, ...]
-    run_timeout_s: float
-    removed: str  # the id of the step that deletes the node
-
-
-class DestroyMachine:
+class DestroyMachine(RunOnce):
     """Destroy a removed node's machine with the user's command. After a crash, the command runs again."""
 
-    params = DestroyParams
+    name = "replace.destroy"
+    label = "destroy the machine"
 
-    def __init__(self) -> None:
-        self._finished: set[str] = set()
+    class Params(StepParams, frozen=True):
+        """The command that destroys the machine."""
 
-    def probe(self, reader: ClusterReader, step: Step[DestroyParams]) -> Facts:
-        return {"node": find_node(reader, step.node) is not None}
+        argv: tuple[str, ...]
+        run_timeout_s: float
+        removed: str  # the id of the step that deletes the node
 
-    def decide(self, facts: Facts, step: Step[DestroyParams], previous: Previous) -> Decision:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        node: bool  # the machine is still a node
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(node=find_node(reader, step.node) is not None)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Blocked while the node is in the cluster."""
-        if step.id in self._finished:
-            return Done("destroyed")
         work = " ".join(step.params.argv)[:120]
-        if facts["node"]:
+        if facts.node:
             text = f"{step.node} is still a node, so its machine is not destroyed"
             return Blocked(
                 text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=work
             )
         return Needed(work)
 
-    def apply(self, writer: ClusterWriter, step: Step[DestroyParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
         _call(writer, params, {"name": step.node, "address": params.address, "providerId": params.provider}, run)
-        self._finished.add(step.id)
+
+    def result(self, facts: Facts, step: Step[Any]) -> str:
+        return "destroyed"
 
 
 def _call(
-    writer: ClusterWriter, params: CreateParams | DestroyParams, request: dict[str, Any], run: StepContext
+    writer: ClusterWriter,
+    params: CreateMachine.Params | DestroyMachine.Params,
+    request: dict[str, Any],
+    run: StepContext,
 ) -> Completed:
     """Run a user command on this machine, with `request` on standard input."""
     run.guard()

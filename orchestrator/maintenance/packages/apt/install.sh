@@ -2,6 +2,7 @@
 # Install packages, and define `again`, which holds them again.
 # - Dependencies (cri-tools, kubernetes-cni) may be held, too: `--ignore-hold` lets apt change them. Source: apt-get(8).
 #   Where a pin keeps them at an old version, they are named with the newest. Source: apt_preferences(5).
+# Parameters: held sources packages...
 set -u
 held=$1 sources=$2; shift 2
 . ./at_exit.sh; . ./maintenance/packages/apt/update.sh; . ./maintenance/packages/apt/changes.sh

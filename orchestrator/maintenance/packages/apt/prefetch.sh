@@ -3,6 +3,7 @@
 # new version is unpacked into a temporary directory, to list its images. Workers need no images: the DaemonSet of
 # kube-proxy pulls its own. Dependencies are downloaded if the repository has newer ones.
 . ./maintenance/packages/apt/sandbox.sh; . ./maintenance/packages/images.sh
+# Parameters: minor version images packages...
 version=$2 images=$3; shift 3
 newest() { sandboxed apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }'; }
 sandboxed apt-get update || exit

@@ -1,5 +1,6 @@
 # Like apt/install.sh. Excludes are only switched off for this command, and version locks follow the packages.
 # Source: dnf(8), "Install Command": an exact version is installed whether it is newer or older.
+# Parameters: held sources packages...
 set -u
 shift 2
 . ./at_exit.sh; . ./maintenance/packages/dnf/sources.sh; . ./maintenance/packages/dnf/locks.sh

@@ -1,6 +1,7 @@
 # $1 … the names in the archive of images that comes on standard input
 # Source: Kubernetes, `build/lib/release.sh`: the archives of a release name the architecture, as in
 # `registry.k8s.io/kube-proxy-amd64:v1.37.2`; kubeadm asks for the name without it.
+# Parameters: images...
 set -eu
 . ./maintenance/packages/containerd.sh
 command -v ctr > /dev/null || { echo "cannot import images: containerd's ctr is not installed" >&2; exit 1; }

@@ -1,4 +1,5 @@
 # Like apt/install.sh. The binaries are already on the host: `maintenance/packages/staging_steps.py` sent them, or an upgrade kept them.
+# Parameters: held sources packages...
 set -u
 shift 2
 . ./maintenance/packages/files/switch.sh

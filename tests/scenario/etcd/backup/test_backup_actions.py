@@ -15,7 +15,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups.plan import undo
 from orchestrator.maintenance.backups.recovery_archive import read
 from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, KUBELET, PKI
-from orchestrator.maintenance.backups.take_snapshot import read_record
+from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from orchestrator.maintenance.storage import catalogue

@@ -24,7 +24,7 @@ from orchestrator.errors import (
     StoreError,
 )
 from orchestrator.maintenance.backups import repository
-from orchestrator.maintenance.backups.take_snapshot import read_record
+from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.snapshots.snapshot import examine
 from orchestrator.maintenance.storage import catalogue
 from orchestrator.maintenance.storage.destinations.directory import DirectoryStore

@@ -24,8 +24,8 @@ from orchestrator.commands.etcd.rebuild.steps import (
     WaitForNodes,
 )
 from orchestrator.commands.etcd.restore.command import clear
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.snapshots.snapshot import Peer

@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
 from orchestrator.commands.etcd.restore.encryption import require_decryption
-from orchestrator.commands.etcd.restore.kubeadm_version import KeepKubeadmVersion
+from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import ApiForbidden, Refused
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot

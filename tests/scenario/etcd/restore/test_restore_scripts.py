@@ -16,8 +16,8 @@ from orchestrator.commands.etcd.restore.steps import (
     StageData,
     SwapData,
 )
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import CommandFailed, FactUnreadable, HostError
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from tests.fakes.matrix import sample, variants

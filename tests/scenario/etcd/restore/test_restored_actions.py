@@ -9,9 +9,9 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.commands.etcd.restore import verify
 from orchestrator.commands.etcd.restore.steps import CompareStates, UpdateKubeadmDataDir, comparison_path
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Done, Needed
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import ApiForbidden, ApiUnreachable, HostUnreachable
 from orchestrator.kube.model import LeaseRenewal, Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane

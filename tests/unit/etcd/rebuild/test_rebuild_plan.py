@@ -5,9 +5,7 @@ import pytest
 from orchestrator.commands.etcd.rebuild import plan as rebuild
 from orchestrator.commands.etcd.rebuild.steps import (
     BringFiles,
-    BringParams,
     FinishRebuild,
-    MemberDataParams,
     PlaceFiles,
     RestoreMemberData,
     StartKubelet,
@@ -26,11 +24,11 @@ PLANES = [
     )
     for n in (1, 2)
 ]
-UPLOAD = BringParams(
+UPLOAD = BringFiles.Params(
     plan="rebuild-1", cluster_name="prod", snapshot="staging/x.db.zst.age", set="staging/x.tar.zst.age",
     identities=("/key",), members=tuple((p.member, p.peer, p.address) for p in PLANES), size_bytes=9,
 )  # fmt: skip
-DATA = MemberDataParams(cluster=initial_cluster(PLANES), token="t", bump=1000, trailer=True)
+DATA = RestoreMemberData.Params(cluster=initial_cluster(PLANES), token="t", bump=1000, trailer=True)
 OWN = ["rebuild.bring", "rebuild.place", "rebuild.data", "rebuild.kubelet"]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.commands.etcd.restore import plan as restore
-from orchestrator.commands.etcd.restore.kubeadm_version import KubeadmVersionParams
+from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.commands.etcd.restore.steps import (
     FetchOldData,
     ForgetOldData,
@@ -19,9 +19,9 @@ from orchestrator.commands.etcd.restore.steps import (
     SwapData,
     WaitForQuorum,
 )
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
-from orchestrator.engine.runner import StepContext
 from orchestrator.errors import HostUnreachable
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from orchestrator.maintenance.etcd.hosts import MovedManifest
@@ -518,6 +518,6 @@ def test_wait_for_quorum_quotes_an_etcd_that_has_exited():
 
 
 def test_running_version_is_written_after_everything_has_started():
-    made = restore_plan(PLANES, version=KubeadmVersionParams(version="v1.36.3"))
+    made = restore_plan(PLANES, version=KeepKubeadmVersion.Params(version="v1.36.3"))
 
     assert waves(made)[-4:] == [(["restore.version"], ["cp-1"]), (["restore.compare"], ["cp-1"]), *CLEAR]

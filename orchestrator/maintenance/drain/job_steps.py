@@ -7,7 +7,17 @@ from typing import TYPE_CHECKING
 
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
-from orchestrator.engine.plan import Blocked, Decision, Done, Facts, Needed, Params, Previous, Step
+from orchestrator.engine.actions import Wait
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
 from orchestrator.errors import GoalNotReached
 from orchestrator.maintenance.eviction.judging import runs_job
 from orchestrator.maintenance.eviction.params import AT_RISK
@@ -18,8 +28,7 @@ from orchestrator.text import elapsed, names
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from orchestrator.engine.clock import Clock
-    from orchestrator.engine.runner import StepContext
+    from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
@@ -38,39 +47,39 @@ def _details(pods: Sequence[Pod], now: float) -> str:
     return ", ".join(filter(None, (several, f"running for {ago(now - pods[0].created)}", pods[0].waiting_reason)))
 
 
-class AwaitJobsParams(Params, frozen=True):
-    """Which Jobs are waited for. The timeout of the step says how long."""
-
-    ACTION = "node.wait_for_jobs"
-
-    cordon: str  # the id of the step that makes the node unschedulable
-    pod_selector: str = ""  # the drain's `--pod-selector`
-
-
-class AwaitJobs:
+class AwaitJobs(Wait):
     """`node.wait_for_jobs`: wait until no pod of a Job runs on the node."""
 
-    params = AwaitJobsParams
+    name = "node.wait_for_jobs"
+    label = "wait for Jobs"
+    doing = "waiting for the Jobs on"
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(StepParams, frozen=True):
+        """Which Jobs are waited for. The timeout of the step says how long."""
 
-    def probe(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> Facts:
-        return {"unschedulable": reader.node(step.node).unschedulable, "jobs": self._read_jobs(reader, step)}
+        cordon: str  # the id of the step that makes the node unschedulable
+        pod_selector: str = ""  # the drain's `--pod-selector`
 
-    def decide(self, facts: Facts, step: Step[AwaitJobsParams], previous: Previous) -> Decision:
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        unschedulable: bool
+        jobs: list[str]  # descriptions of the running Jobs
+
+    def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
+        return self.Facts(unschedulable=reader.node(step.node).unschedulable, jobs=self._read_jobs(reader, step))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
-        if not facts["jobs"]:
+        if not facts.jobs:
             return Done("no Jobs are running")
-        jobs = facts["jobs"]
+        jobs = facts.jobs
         what = f"{count(len(jobs), 'Job')} to finish within {elapsed(step.timeout_s or 0)}: {names(jobs)}"
-        if not facts["unschedulable"]:
+        if not facts.unschedulable:
             remedy = f"resume the run, or cordon the node yourself: {suggest.orchestrator('cordon', step.node)}"
             why = f"{step.node} is not cordoned, so new Jobs could start on it"
             return Blocked(why, remedy, step.params.cordon, then=what)
         return Needed(what, again=True)
 
-    def apply(self, writer: KubeWriter, step: Step[AwaitJobsParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         jobs: list[str] = []
 
         def check() -> str:
@@ -87,5 +96,5 @@ class AwaitJobs:
                 with_flags=("--wait-for-jobs 0", at_risk),
             )
 
-    def _read_jobs(self, reader: KubeReader, step: Step[AwaitJobsParams]) -> list[str]:
-        return describe_jobs(reader.pods_on(step.node, step.params.pod_selector).pods, self._clock.wall())
+    def _read_jobs(self, reader: KubeReader, step: Step[Params]) -> list[str]:
+        return describe_jobs(reader.pods_on(step.node, step.params.pod_selector).pods, self.clock.wall())

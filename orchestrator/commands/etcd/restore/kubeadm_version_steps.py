@@ -14,37 +14,17 @@ from orchestrator.cluster.facts.emulation import configured_trial, with_emulatio
 from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
 from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
 from orchestrator.maintenance.components.static_pod_steps import HostParams
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 
 
-class KubeadmVersionParams(HostParams, frozen=True, kw_only=True):
-    """What the control plane runs."""
-
-    ACTION = "restore.version"
-
-    version: str
-    emulated: str = ""  # the minor version that a trial emulates; "" without a trial
-    since: float | None = None  # the start of that trial, in seconds since the epoch
-
-    def __str__(self) -> str:
-        return f"{self.version}, emulating {self.emulated}" if self.emulated else self.version
-
-    def differs_from(self, configuration: str) -> bool:
-        """Return whether a ClusterConfiguration has a different version or trial. False if it has no version."""
-        version = parse(str((load_configuration(configuration) or {}).get("kubernetesVersion", "")))
-        trial = configured_trial(configuration)
-        emulated = minor(trial.emulated) if trial else ""
-        return version is not None and (version, emulated) != (parse(self.version), self.emulated)
-
-
 def plan_version(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
-) -> tuple[KubeadmVersionParams | None, list[str]]:
+) -> tuple[KeepKubeadmVersion.Params | None, list[str]]:
     """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
     servers = [host for host in hosts.values() if host.servers and "kube-apiserver" not in host.units]
     running = _running_version(servers)
@@ -57,7 +37,7 @@ def plan_version(
     return None, [f"{warning}; afterwards, set the running version with `{edit}`"]
 
 
-def _running_version(servers: Sequence[EtcdHost]) -> KubeadmVersionParams | None:
+def _running_version(servers: Sequence[EtcdHost]) -> KeepKubeadmVersion.Params | None:
     """Return what the API servers run, if they all agree."""
     if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
         return None  # an upgrade is in progress, and sets the version when it continues
@@ -65,26 +45,47 @@ def _running_version(servers: Sequence[EtcdHost]) -> KubeadmVersionParams | None
     if version is None:
         return None
     if trial is None:
-        return KubeadmVersionParams(version=str(version))
-    return KubeadmVersionParams(version=str(version), emulated=minor(trial.emulated), since=trial.since)
+        return KeepKubeadmVersion.Params(version=str(version))
+    return KeepKubeadmVersion.Params(version=str(version), emulated=minor(trial.emulated), since=trial.since)
 
 
-class KeepKubeadmVersion:
+class KeepKubeadmVersion(Converge):
     """Write the running version and trial into the restored ClusterConfiguration."""
 
-    params = KubeadmVersionParams
+    name = "restore.version"
+    label = "keep the running version in kubeadm-config"
 
-    def probe(self, reader: ClusterReader, step: Step[KubeadmVersionParams]) -> Facts:
+    class Params(HostParams, frozen=True, kw_only=True):
+        """What the control plane runs."""
+
+        version: str
+        emulated: str = ""  # the minor version that a trial emulates; "" without a trial
+        since: float | None = None  # the start of that trial, in seconds since the epoch
+
+        def __str__(self) -> str:
+            return f"{self.version}, emulating {self.emulated}" if self.emulated else self.version
+
+        def differs_from(self, configuration: str) -> bool:
+            """Return whether a ClusterConfiguration has a different version or trial. False if it has no version."""
+            version = parse(str((load_configuration(configuration) or {}).get("kubernetesVersion", "")))
+            trial = configured_trial(configuration)
+            emulated = minor(trial.emulated) if trial else ""
+            return version is not None and (version, emulated) != (parse(self.version), self.emulated)
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        stale: bool  # kubeadm-config has another version, or cannot be read
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         configuration = read_configuration(reader, step.node)
-        return {"stale": configuration is None or step.params.differs_from(configuration)}
+        return self.Facts(stale=configuration is None or step.params.differs_from(configuration))
 
-    def decide(self, facts: Facts, step: Step[KubeadmVersionParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         is_preview = not previous  # a preview reads the current data, not the restored data
-        if facts["stale"] or is_preview:
+        if facts.stale or is_preview:
             return Needed(f"set the version in kubeadm-config to {step.params}")
         return Done(f"kubeadm-config has {step.params}")
 
-    def apply(self, writer: ClusterWriter, step: Step[KubeadmVersionParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         wanted = step.params
         configuration = with_version(require_configuration(writer, step.node), wanted.version)

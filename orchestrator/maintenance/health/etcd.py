@@ -1,42 +1,29 @@
-"""Health checks that depend on the rules for etcd and for drains."""
+"""The health of etcd, as the condition `etcd` checks it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-import msgspec
-
 from orchestrator.cluster.facts.emulation import running_trial
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Step
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, absent_members, find_problems, without_absent
 from orchestrator.maintenance.etcd.quorum import read_members
-from orchestrator.maintenance.eviction.filters import PodAction
-from orchestrator.maintenance.eviction.judging import judge_pods
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.health.health_gate import GateParams
-from orchestrator.maintenance.packages.steps import host_facts, wanted_version
+from orchestrator.maintenance.packages.steps import host_facts
 
 
-def has_pods_to_drain(reader: ClusterReader, step: Step[GateParams], now: float) -> bool:
-    """Return whether the drain in the step's parameters would move a running pod."""
-    # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one. Source:
-    # Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
-    pods = judge_pods(reader, step.node, msgspec.convert(step.params.drain, DrainParams), now)
-    return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
-
-
-def check_etcd(reader: ClusterReader, step: Step[GateParams]) -> list[str]:
+def etcd_problems(
+    reader: ClusterReader, node: str, control_planes: tuple[str, ...], wanted: Version | None
+) -> list[str]:
     """Query every etcd member. Return the problems, except for members that `find_absent_members` returns."""
-    facts = read_members(reader, step.params.control_planes)
+    facts = read_members(reader, control_planes)
     if not facts.members:
         return ["no etcd member responds"] if facts.stacked else []
     return [
         *find_problems(without_absent(facts)),
         *facts.alarms,
-        *_check_versions(reader, step, facts),
+        *_check_versions(reader, node, control_planes, wanted, facts),
     ]
 
 
@@ -45,13 +32,15 @@ def find_absent_members(reader: ClusterReader, control_planes: tuple[str, ...]) 
     return absent_members(read_members(reader, control_planes))
 
 
-def _check_versions(reader: ClusterReader, step: Step[GateParams], etcd: EtcdFacts) -> Iterator[str]:
+def _check_versions(
+    reader: ClusterReader, node: str, control_planes: tuple[str, ...], wanted: Version | None, etcd: EtcdFacts
+) -> Iterator[str]:
     """Check that members match their manifests, and have the same version once the control plane is upgraded."""
     names = {member.id: member.name for member in etcd.members}
     running = {names.get(status.id, ""): status.version for status in etcd.statuses}
     mixed = len(set(running.values())) > 1
     # With one version everywhere, the manifest of this node is enough.
-    nodes = step.params.control_planes if mixed else [step.node]
+    nodes = control_planes if mixed else [node]
     hosts = run_all(nodes, lambda name: host_facts(reader, name)).values()
     for host in hosts:
         manifest = host.manifests.get("etcd")
@@ -59,7 +48,6 @@ def _check_versions(reader: ClusterReader, step: Step[GateParams], etcd: EtcdFac
         if manifest and version and not _same(manifest.version, parse(version)):
             yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
     servers = [server for host in hosts if (server := host.manifests.get("kube-apiserver"))]
-    wanted = wanted_version(step)
     # In a trial, a node has the new API server but still the old etcd.
     if mixed and wanted and all(server.version == wanted for server in servers) and not running_trial(servers):
         versions = ", ".join(sorted(running.values()))

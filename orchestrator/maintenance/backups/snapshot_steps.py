@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import Any
 
 from orchestrator import __version__
+from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CLUSTER, cluster_name
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
-from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import STATE, check_result
-from orchestrator.engine.plan import Decision, Done, Facts, Needed, Params, Previous, Step
-from orchestrator.engine.runner import StepContext
+from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.host import STATE
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_hash, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
@@ -26,7 +26,7 @@ from orchestrator.maintenance.snapshots.snapshot import Peer, Snapshot, examine,
 from orchestrator.maintenance.storage import records
 from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
 from orchestrator.maintenance.storage.records import KeyHash, Part, Record, RecordedHost
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.transport.locate import destination_of
 
 DOWNLOAD_S = 1800.0
@@ -70,24 +70,26 @@ def write_record(path: Path, record: Record) -> None:
     DirectoryStore(path.parent).put_bytes(records.encode(record), path.with_suffix(records.RECORD).name)
 
 
-class SnapshotParams(Params, frozen=True):
-    ACTION = "etcd.snapshot"
-
-    file: str  # the local file of the snapshot
-    reason: str  # why it is taken: one of `etcd.backup.records.REASONS`
-    hosts: tuple[RecordedHost, ...] = ()  # for the record
-
-
-class TakeSnapshot:
+class TakeSnapshot(Converge):
     """Take a snapshot of etcd, and keep it on this machine with its record."""
 
-    params = SnapshotParams
+    name = "etcd.snapshot"
+    label = "take an etcd snapshot"
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    class Params(StepParams, frozen=True):
+        file: str  # the local file of the snapshot
+        reason: str  # why it is taken: one of `etcd.backup.records.REASONS`
+        hosts: tuple[RecordedHost, ...] = ()  # for the record
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        path: str  # the file on this machine
+        intact: bool
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
         self._verified: dict[Path, tuple[int, ...]] = {}
 
-    def probe(self, reader: ClusterReader, step: Step[SnapshotParams]) -> Facts:
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the snapshot is here, is intact, and has a record."""
         # A file that this process has verified is not read again, unless it was changed.
         path = reader.local_file(step.params.file)
@@ -96,12 +98,12 @@ class TakeSnapshot:
             and read_record(path) is not None
             and (self._verified.get(path) == _file_version(path) or is_intact(path))
         )
-        return {"path": str(path or ""), "intact": intact}
+        return self.Facts(path=str(path or ""), intact=intact)
 
-    def decide(self, facts: Facts, step: Step[SnapshotParams], previous: Previous) -> Decision:
-        return Done(f"verified: {facts['path']}") if facts["intact"] else Needed("save and verify a snapshot")
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Done(f"verified: {facts.path}") if facts.intact else Needed("save and verify a snapshot")
 
-    def apply(self, writer: ClusterWriter, step: Step[SnapshotParams], facts: Facts, run: StepContext) -> None:
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         name = step.params.file.rpartition("/")[2]
         path = f"{STATE}/{step.params.plan}/{name}"
@@ -113,10 +115,10 @@ class TakeSnapshot:
         statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
         needed = int(_ROOM * max((status.db_size_bytes for status in statuses if status), default=0))
         share = "" if step.params.reason == "pre-restore" else _SHARE
-        argv = ["sh", "-c", _SAVE, "sh", path, f"{timeout_s:.0f}s", str(needed), share]
-        result = host.run(argv, timeout_s=timeout_s, repeatable=True)
-        check_result(host, result, remedy=f"check that etcd is running on {step.node} and that {STATE} has free space")
-        at = self._clock.wall()
+        argv = invocation(_SAVE, file=path, timeout=f"{timeout_s:.0f}s", needed=str(needed), share=share)
+        remedy = f"check that etcd is running on {step.node} and that {STATE} has free space"
+        run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
+        at = self.clock.wall()
         local = writer.download(step.node, path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
         try:
             snapshot = examine(local)

@@ -1,0 +1,10 @@
+"""`cordon`."""
+
+from orchestrator.features import Command, Feature, Run
+from orchestrator.kube import permissions as need
+
+FEATURE = Feature(
+    commands=(Command("cordon", "Mark nodes unschedulable", "commands.cordon.cli:cordon"),),
+    permissions={"cordon": (*need.FINDING, *need.SCHEDULING)},
+    runs={"cordon": Run()},
+)

@@ -1,0 +1,9 @@
+"""`resume`."""
+
+from orchestrator.features import Command, Feature
+from orchestrator.kube import permissions as need
+
+FEATURE = Feature(
+    commands=(Command("resume", "Continue a run where it stopped", "commands.resume.cli:resume"),),
+    permissions={"resume": need.with_forecast(*need.DRAIN, *need.MOVES)},
+)

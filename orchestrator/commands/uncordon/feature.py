@@ -1,0 +1,10 @@
+"""`uncordon`."""
+
+from orchestrator.features import Command, Feature, Run
+from orchestrator.kube import permissions as need
+
+FEATURE = Feature(
+    commands=(Command("uncordon", "Mark nodes schedulable again", "commands.uncordon.cli:uncordon"),),
+    permissions={"uncordon": (*need.FINDING, *need.SCHEDULING, *need.CONDITIONS)},
+    runs={"uncordon": Run()},
+)

@@ -1,0 +1,58 @@
+"""Keep kube-proxy on a load balancer that runs on each node, which kubeadm would replace by the cluster's endpoint.
+
+Source: kubeadm 1.34, `createKubeProxyConfigMap` rewrites the kubeconfig in each upgrade. Kubespray,
+`roles/kubernetes/kubeadm/tasks/main.yml`, points it to loopback afterwards: its endpoint is only the first control
+plane node, a single point of failure.
+"""
+
+from __future__ import annotations
+
+from orchestrator.addresses import is_loopback_url
+from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.shell import invocation, script
+
+READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)
+SET_PROXY_SERVER = script(__file__, "set_proxy_server.sh")
+
+
+def local_proxy_server(reader: ClusterReader, control_plane: str) -> str:
+    """Return the URL at which kube-proxy reaches the API if that is on loopback, else ""."""
+    server = sections(reader.ask(control_plane, READ_PROXY_SERVER)).text("server")
+    return server if is_loopback_url(server) else ""
+
+
+class KeepProxyServer(Converge):
+    """Restore the URL if kubeadm has replaced it."""
+
+    name = "kubeadm.proxy_server"
+    label = "restore kube-proxy's API address"
+
+    class Params(StepParams, frozen=True):
+        """The URL that kube-proxy had before the upgrade."""
+
+        server: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        server: str  # the URL in kube-proxy's kubeconfig
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        """Read the URL; "" if the API server does not respond."""
+        return self.Facts(server=sections(reader.ask(step.node, READ_PROXY_SERVER)).text("server"))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Done when the ConfigMap has the URL."""
+        if facts.server == step.params.server:
+            return Done(f"kube-proxy uses {step.params.server}")
+        return Needed(f"{facts.server or 'unknown'} to {step.params.server}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Change the ConfigMap, and restart kube-proxy."""
+        run.guard()
+        argv = invocation(SET_PROXY_SERVER, server=step.params.server)
+        run_command(
+            writer, step.node, argv, timeout_s=90.0, remedy=f"make sure that kubectl works on {step.node}, then resume"
+        )

@@ -1,0 +1,178 @@
+"""The kit for steps: a subclass of `Converge`, `Wait` or `RunOnce` declares a kind of step.
+
+Each kind has three methods. `probe` reads facts, `decide` is pure, and `apply` changes the world and may run twice.
+Steps are declared in modules named `steps.py` or `*_steps.py`, where `action_type` finds them by name.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import Any, ClassVar, TypeVar
+
+from orchestrator.engine.clock import Clock, SystemClock
+from orchestrator.engine.parallel import Workers
+from orchestrator.engine.plan import (
+    Decision,
+    Plan,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+    StoredFacts,
+    read_facts,
+)
+
+F = TypeVar("F", bound=StepFacts)
+T = TypeVar("T")
+
+_ROOT = __name__.partition(".")[0]
+_DECLARED: dict[str, type[Action]] = {}
+
+
+@dataclass(frozen=True, slots=True)
+class StepContext:
+    """What `apply` gets besides the step and its facts."""
+
+    run: str  # the run's id
+    step: Step[Any]
+    deadline: float | None  # on `clock.now()`; None for no limit
+    clock: Clock
+    #: Reports an event with the fields `run`, `node`, `step` and `action`; `level=` sets the level.
+    emit: Callable[..., None]
+    #: Call this before each change. Raises LeaseLost, or Interrupted after the second request to stop.
+    guard: Callable[[], None]
+    before: StoredFacts = field(default_factory=dict)  # the facts before this run first applied the step
+    #: Like `guard`, but also stops at the first request. Call this instead while the step has changed nothing yet, or
+    #: can be interrupted safely.
+    waiting: Callable[[], None] = lambda: None
+    #: Returns whether the operator asked to stop. A step with many changes then starts no more of them, waits for those
+    #: that have begun, and calls `waiting`.
+    stopping: Callable[[], bool] = lambda: False
+    #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
+    terminated: Callable[[], bool] = lambda: False
+
+    def first_facts(self, facts: F) -> F:
+        """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""
+        return read_facts(self.before, type(facts)) if self.before else facts
+
+
+@dataclass(frozen=True, slots=True)
+class Tools:
+    """What the actions of one process are created with."""
+
+    clock: Clock = field(default_factory=SystemClock)
+    make_workers: Callable[[int], Workers] = Workers  # makes the threads of a drain
+    quiet: bool = False  # the steps of a playbook print nothing on success
+    _shared: dict[type, Any] = field(default_factory=dict)
+
+    def shared(self, kind: type[T]) -> T:
+        """Return the one instance of a class that several actions use, such as a cache."""
+        instance: T = self._shared.setdefault(kind, kind())
+        return instance
+
+
+class Action(ABC):
+    """A kind of step. Its nested classes `Params` and `Facts` are what the journal stores about each step."""
+
+    #: As `noun.verb`. Never change a name: it is in journals on users' disks.
+    name: ClassVar[str]
+    label: ClassVar[str]  # on the screen, such as `drain`
+    doing: ClassVar[str] = ""  # the label before a node's name, such as `draining`
+    label_has_mark: ClassVar[bool] = False  # the mark in the step's ID completes the label, as in `restart etcd`
+    quick: ClassVar[bool] = False  # a run of only such steps prints no duration
+    #: The step creates the host of its node. If it is needed, a preview assumes that the node's later steps are, too.
+    creates_host: ClassVar[bool] = False
+    Params: ClassVar[type[StepParams]]
+
+    def __init_subclass__(cls) -> None:
+        if "name" in vars(cls):
+            cls.Params.ACTION = cls.name
+            if cls.__module__.startswith(f"{_ROOT}."):
+                _DECLARED[cls.name] = cls
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        self.tools = tools or Tools()
+        self.clock = self.tools.clock
+
+    def probe(self, reader: Any, step: Step[Any]) -> StepFacts:
+        """Read the facts that `decide` needs. By default there are none."""
+        return StepFacts()
+
+    def probe_in_plan(self, reader: Any, step: Step[Any], plan: Plan) -> StepFacts:
+        """Read the facts for a preview. Override this if the outcome depends on the plan's other steps."""
+        return self.probe(reader, step)
+
+    @abstractmethod
+    def decide(self, facts: Any, step: Step[Any], previous: Previous) -> Decision:
+        """Compare the facts with the step's goal. Pure: the answer depends only on the arguments."""
+
+    @abstractmethod
+    def apply(self, writer: Any, step: Step[Any], facts: Any, run: StepContext) -> None:
+        """Change the world. This must be safe to repeat, because a resumed run may call it again."""
+
+
+class Converge(Action):
+    """A step that brings about a state. It is finished when `decide` returns Done on fresh facts."""
+
+
+class Wait(Action):
+    """A step that waits for conditions, until `decide` returns Done. It stops at the first Ctrl-C."""
+
+    def describe(self, step: Step[Any]) -> str:
+        """Say what the step waits for, if that only comes to exist in earlier steps. A preview then does not probe."""
+        return ""
+
+    def apply(self, writer: Any, step: Step[Any], facts: Any, run: StepContext) -> None:
+        """Do nothing: the runner probes until the step is done."""
+
+
+class RunOnce(Action):
+    """A step whose effect cannot be probed, such as a user's command.
+
+    `decide` is only asked beforehand. The step is finished when `apply` returns, which the journal then records.
+    """
+
+    def result(self, facts: Any, step: Step[Any]) -> str:
+        """Say what the step did. `facts` are those from before `apply`."""
+        return "done"
+
+
+def action_type(name: str) -> type[Action] | None:
+    """Return the kind of step with this name. Those of a new plan are imported already, unlike those of a journal."""
+    return _DECLARED.get(name) or action_types().get(name)
+
+
+@cache
+def action_types() -> Mapping[str, type[Action]]:
+    """Import all modules that declare steps, and return every kind by name."""
+    package = Path(__file__).parents[1]
+    for path in sorted(package.rglob("*steps.py")):
+        import_module(".".join((_ROOT, *path.relative_to(package).with_suffix("").parts)))
+    return _DECLARED
+
+
+class Actions(Mapping[str, Action]):
+    """The actions of one process, by name. Each is created when it is first used."""
+
+    def __init__(self, tools: Tools) -> None:
+        self._tools = tools
+        self._created: dict[str, Action] = {}
+
+    def __getitem__(self, name: str) -> Action:
+        if name not in self._created:
+            kind = action_type(name)
+            if kind is None:
+                raise KeyError(name)
+            self._created.setdefault(name, kind(self._tools))
+        return self._created[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(action_types())
+
+    def __len__(self) -> int:
+        return len(action_types())

@@ -1,0 +1,271 @@
+"""Steps that record how healthy the cluster is, and wait until it is that healthy again.
+
+A kubelet that starts for the first time with a new minor version restarts all static pods of its node 2 to 5 s later
+(seen on three of three control plane nodes). One good response proves nothing, so API servers must stay up for a while.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from orchestrator.cluster.facts import pod_logs, queries
+from orchestrator.cluster.facts.host import parse_endpoint
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
+from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.errors import GoalNotReached, OrchestratorError
+from orchestrator.maintenance.components.static_pods import (
+    describe_static_pods,
+    recovery_commands,
+)
+from orchestrator.maintenance.eviction.filters import PodAction
+from orchestrator.maintenance.eviction.judging import judge_pods
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.health import baseline as compare
+from orchestrator.maintenance.health.baseline import Baseline, waiting_text
+from orchestrator.maintenance.health.conditions import (
+    Scope,
+    api_server_problems,
+    conditions,
+)
+from orchestrator.maintenance.health.etcd import find_absent_members
+from orchestrator.maintenance.health.reachability import (
+    KubeletReach,
+    PodConnections,
+    PodReach,
+    read_kubelet,
+)
+from orchestrator.maintenance.packages.steps import wanted_version
+from orchestrator.output.text import count
+from orchestrator.text import elapsed
+
+LEADERS = ("kube-controller-manager", "kube-scheduler")
+#: Between two checks.
+PAUSE_S = 1.0
+#: How many problems a message lists.
+MOST_PROBLEMS = 5
+KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
+
+
+class NoteBaseline(RunOnce):
+    """Record how healthy the cluster is before a change. Later health checks require no more than that.
+
+    Whether the node's kubelet and pods are reachable is read once, in the preview: updates may be installed before the
+    step.
+    """
+
+    name = "cluster.note"
+    label = "record health baseline"
+
+    class Params(StepParams, frozen=True):
+        """The control plane nodes to check."""
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._reached: dict[str, tuple[KubeletReach, PodReach]] = {}  # node -> what was reachable when the run began
+        self._first_without_access = ""  # the step that reports that kubelets are not checked
+        self._mutex = threading.Lock()
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Baseline:
+        pods = reader.pods_on(step.node).pods
+        owners = {f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}" for pod in pods if pod.controller}
+        kubelet, reachable_pods = self._read_reached(reader, step)
+        return Baseline(
+            owners={key: each.ready for key, each in compare.replicated_workloads(reader).items() if key in owners},
+            unready=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
+            budgets={key: healthy for key, (healthy, _) in compare.read_budgets(reader).items()},
+            watches=compare.count_watches(reader, step.params.control_planes),
+            members=_absent_elsewhere(reader, step),
+            kubelet=kubelet,
+            pods=reachable_pods,
+            reports_no_access=step.id == self._first_without_access,
+        )
+
+    def _read_reached(self, reader: ClusterReader, step: Step[Params]) -> tuple[KubeletReach, PodReach]:
+        with self._mutex:
+            known = self._reached.get(step.node)
+        if known is None:
+            pods = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
+            kubelet = read_kubelet(reader, step.node)
+            with self._mutex:
+                known = self._reached[step.node] = kubelet, pods
+                if kubelet.failure is None:
+                    self._first_without_access = self._first_without_access or step.id
+        return known
+
+    def decide(self, facts: Baseline, step: Step[Params], previous: Previous) -> Decision:
+        note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
+        return Needed(f"record the health of {count(len(facts.owners), 'workload')}{note}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Baseline, run: StepContext) -> None:
+        """Change nothing: the journal has the facts of the probe."""
+
+    def result(self, facts: Baseline, step: Step[Params]) -> str:
+        return f"recorded the health of {count(len(facts.owners), 'workload')}"
+
+
+def _absent_elsewhere(reader: ClusterReader, step: Step[NoteBaseline.Params]) -> list[str]:
+    try:
+        absent = find_absent_members(reader, step.params.control_planes)
+    except OrchestratorError as err:
+        waiting_text(err)
+        return []
+    return sorted(absent.keys() - {step.node})
+
+
+class HealthGate(Wait):
+    """Wait until all checks pass, and API servers have responded for `lasts_s` without interruption."""
+
+    name = "cluster.gate"
+    label = "health check"
+    doing = "checking the health of"
+
+    class Params(StepParams, frozen=True):
+        """What must be true before the plan continues."""
+
+        checks: tuple[str, ...]
+        version: str  # the version that components must run; "" for any
+        lasts_s: float  # how long API servers must respond without interruption
+        noted: str  # the id of the step that recorded the baseline; "" without one
+        #: The parameters of a drain: the check passes immediately if that drain has no pods to evict.
+        drain: dict[str, Any] | None = None
+        rollback: bool = False  # the check belongs to a rollback
+        serving: tuple[str, ...] = ()  # the nodes that the `pods` check covers; () for the step's node
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        wrong: list[str] = []  # what is wrong, whatever the baseline was
+        observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
+        well_s: float = 0.0  # for how long nothing was wrong
+        waited_s: float = 0.0
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._conditions = conditions(self.tools)
+        self._healthy_since: dict[str, float] = {}
+        self._waiting_since: dict[str, float] = {}
+        self._mutex = threading.Lock()
+
+    def describe(self, step: Step[Any]) -> str:
+        lasting = f", for {elapsed(step.params.lasts_s)}" if step.params.lasts_s else ""
+        return f"wait until healthy: {', '.join(step.params.checks)}{lasting}"
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
+        if step.params.drain is not None and not self._drains(reader, step):
+            return self.Facts()
+        scope = Scope(step.node, step.params.control_planes, wanted_version(step), step.params.serving)
+        chosen = {name: self._conditions[name] for name in step.params.checks}
+        checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
+        answers = run_all(checks, lambda name: _problems(checks[name]))
+        problems = [*_crashes(reader, step, answers), *(text for found in answers.values() for text in found)]
+        observed = {}
+        try:
+            for name, condition in chosen.items():
+                if condition.comparison:
+                    observed[name] = condition.comparison.read(reader, scope)
+        except OrchestratorError as err:
+            problems += waiting_text(err)
+        now = self.clock.now()
+        with self._mutex:
+            if problems:
+                self._healthy_since.pop(step.id, None)
+            well_s = now - self._healthy_since.get(step.id, now)
+            waited_s = now - self._waiting_since.get(step.id, now)
+        return self.Facts(wrong=problems, observed=observed, well_s=well_s, waited_s=waited_s)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
+        lasts_s = step.params.lasts_s
+        if not previous:  # no step has started, so the cluster is not yet in the state that this one checks
+            return Needed(self.describe(step))
+        baseline = recorded(previous, step.params.noted, Baseline) or Baseline()
+        problems = list(facts.wrong)
+        for name, condition in self._conditions.items():
+            if condition.comparison and name in facts.observed:
+                problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
+        known = sorted({owner for owner, _ in facts.observed.get("daemons", ()) if owner in baseline.unready})
+        if problems:
+            return Needed("; ".join(problems[:MOST_PROBLEMS]), again=lasts_s > 0)
+        if facts.well_s < lasts_s:
+            return Needed(f"healthy for {elapsed(facts.well_s)} of {elapsed(lasts_s)}", again=True)
+        healthy = f"healthy for {elapsed(facts.well_s)}" if lasts_s else "healthy"
+        return Done(f"{healthy}, except for what was already failing: {', '.join(known)}" if known else healthy)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Check until everything has been healthy for `lasts_s`."""
+        # Each host asks its own API server twice a second. The node asks the cluster's endpoint, and this machine asks
+        # the endpoint of the kubeconfig.
+        lasts_s, wrong, problems = step.params.lasts_s, facts.wrong, ["nothing was checked yet"]
+        with self._mutex:
+            self._waiting_since.setdefault(step.id, self.clock.now())
+        while lasts_s and (run.deadline is None or self.clock.now() < run.deadline):
+            run.guard()
+            problems = wrong or self._interruptions(writer, step)
+            if not problems:
+                with self._mutex:
+                    self._healthy_since[step.id] = self.clock.now() - lasts_s
+                return
+            run.emit("gate.waiting", why="; ".join(problems[:MOST_PROBLEMS]))
+            self.clock.sleep(PAUSE_S)
+            wrong = self.probe(writer, step).wrong
+        if lasts_s:
+            why = "; ".join(problems[:MOST_PROBLEMS])
+            raise GoalNotReached(
+                f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
+                + describe_static_pods(writer, step.node),
+                remedy=recovery_commands(step, run.run, control_plane=True),
+            )
+
+    def _drains(self, reader: ClusterReader, step: Step[Params]) -> bool:
+        """Return whether the drain would move a pod. While that is unknown, assume that it would."""
+        try:
+            pods = judge_pods(reader, step.node, msgspec.convert(step.params.drain, DrainParams), self.clock.wall())
+        except OrchestratorError as err:
+            return bool(waiting_text(err))
+        # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one.
+        # Source: Kubernetes 1.36, `pkg/registry/core/pod/strategy.go`, `CheckGracefulDelete`.
+        return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
+
+    def _interruptions(self, reader: ClusterReader, step: Step[Params]) -> list[str]:
+        """Ask every API server and both endpoints for `lasts_s`. Return the failures."""
+        lasts_s = step.params.lasts_s
+
+        def ask_from_here() -> list[str]:
+            end = self.clock.now() + lasts_s
+            while self.clock.now() < end:
+                reader.ping_api()
+                self.clock.sleep(PAUSE_S)
+            return []
+
+        def ask_from_node() -> list[str]:
+            problem = parse_endpoint(reader.ask(step.node, queries.ENDPOINT, f"{lasts_s:g}"))
+            return [f"from {step.node}: {problem}"] if problem else []
+
+        servers = (partial(api_server_problems, reader, lasts_s, name) for name in step.params.control_planes)
+        asked: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
+        return [text for problems in run_all(asked, _problems).values() for text in problems]
+
+
+def _problems(check: Callable[[], list[str]]) -> list[str]:
+    """Return what a check found, or its error if waiting may help."""
+    try:
+        return check()
+    except OrchestratorError as err:
+        return waiting_text(err)
+
+
+def _crashes(reader: ClusterReader, step: Step[HealthGate.Params], answers: Mapping[str, list[str]]) -> list[str]:
+    """Quote the static pods that have exited, on the hosts that the failed checks are about."""
+    hosts = step.params.control_planes
+    if not answers.get("leaders"):
+        hosts = (step.node,) if answers.get("components") or answers.get("etcd") else ()
+    read = attempt_all(hosts, lambda host: pod_logs.crashes(sections(reader.ask(host, pod_logs.CRASHES))))
+    quoted = "\n".join(answers.get("api", ()))
+    return [f"{each.item}: {crash}" for each in read for crash in each.value or () if crash not in quoted]
