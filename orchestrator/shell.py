@@ -36,7 +36,7 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
     a resumed run recognizes a command that an earlier release started.
     """
     words: list[str] = []
-    for parameter in dict.fromkeys(" ".join(_PARAMETERS.findall(text)).split()):
+    for parameter in dict.fromkeys(" ".join(_PARAMETERS.findall(text)[:2]).split()):
         name = parameter.rstrip("?.")
         if name in values:
             value = values.pop(name)
@@ -45,4 +45,4 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
             raise TypeError(f"the script needs the parameter {name}")
     if values:
         raise TypeError(f"the script has no parameter {', '.join(values)}")
-    return ["sh", "-c", text, "sh", *words]
+    return ["sh", "-c", text, "sh", *words] if words else ["sh", "-c", text]

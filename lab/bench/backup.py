@@ -61,10 +61,10 @@ _FETCH = f"""
 import sys
 from pathlib import Path
 from orchestrator.engine.clock import SystemClock
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.locate import SshLocation
-from orchestrator.hosts.pool import HostPool
-from orchestrator.hosts.secrets import Secrets
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.locate import SshLocation
+from orchestrator.transport.pool import HostPool
+from orchestrator.transport.secrets import Secrets
 
 config, name, there, here = sys.argv[1:]
 with HostPool(SshConfig(Path(config), None), Secrets(), SystemClock(), patience_s=10.0) as pool:

@@ -40,10 +40,10 @@ import sys
 from pathlib import Path
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.hosts.config import SshConfig
-from orchestrator.hosts.locate import SshLocation
-from orchestrator.hosts.pool import HostPool
-from orchestrator.hosts.secrets import Secrets
+from orchestrator.transport.config import SshConfig
+from orchestrator.transport.locate import SshLocation
+from orchestrator.transport.pool import HostPool
+from orchestrator.transport.secrets import Secrets
 
 places = [SshLocation(f"h{{n}}", "") for n in range(int(sys.argv[2]))]
 with HostPool(SshConfig(Path(sys.argv[1]), None), Secrets(), SystemClock(), patience_s=10.0) as pool:

@@ -10,8 +10,6 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import msgspec
-
 from orchestrator.output import API_VERSION
 from orchestrator.output.text import folded, in_colour, room
 
@@ -90,6 +88,7 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
         return
     import json  # noqa: PLC0415  help texts need none of these
 
+    import msgspec  # noqa: PLC0415
     import yaml  # noqa: PLC0415
 
     values = {"apiVersion": API_VERSION, **msgspec.to_builtins(document)}

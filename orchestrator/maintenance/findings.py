@@ -21,19 +21,19 @@ _MAX_DETAIL_LINES = 40
 
 
 class Severity(StrEnum):
-    """What a finding means for the upgrade, worst first."""
+    """What a finding means for the run, worst first."""
 
     FORBIDDEN = "forbidden"
-    """Blocks the upgrade, and cannot be accepted."""
+    """Blocks the run, and cannot be accepted."""
     ERROR = "error"
-    """Blocks the upgrade until it is fixed, or accepted by name."""
+    """Blocks the run until it is fixed, or accepted by name."""
     WARNING = "warning"
     NOTE = "note"
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of a preflight check."""
+    """The result of a check: before a run, after a restore, or by `doctor`."""
 
     check: str  # the name of the check, for `--accept`; kubeadm's own checks keep their names
     severity: Severity
@@ -42,6 +42,7 @@ class Finding:
     remedy: str  # "" if no action is needed
     detail: str = ""  # further lines, such as a diff
     workloads: tuple[str, ...] = ()  # the workloads that a forecast finding is about
+    temporary: bool = False  # the problem may resolve itself within a minute
 
 
 def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
@@ -51,7 +52,7 @@ def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
 
 
 def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> tuple[Finding, ...]:
-    """Return the findings that block the upgrade. `accepted` contains check names."""
+    """Return the findings that block the run. `accepted` contains check names."""
     return tuple(
         f
         for f in findings

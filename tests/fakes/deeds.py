@@ -3,6 +3,7 @@
 import threading
 from collections import Counter
 
+from orchestrator.engine.actions import Converge
 from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Step, StepParams, Wave
 
 #: More than any test needs.
@@ -76,16 +77,13 @@ class RoomHands(RoomView):
             room.done[step] = room.clock.now() + room.shows_after_s.get(step, 0.0)
 
 
-class DeedParams(StepParams):
-    """Nothing of its own."""
-
-    ACTION = "deed.do"
-
-
-class Deed:
+class Deed(Converge):
     """Any deed."""
 
-    params = DeedParams
+    name = "deed.do"
+
+    class Params(StepParams):
+        """Nothing of its own."""
 
     def probe(self, reader, step):
         return reader.look(step.id)
@@ -116,5 +114,5 @@ def _lane(text, timeout_s):
 
 
 def _step(node, deed, timeout_s):
-    params = DeedParams(takes_out=deed.startswith("!"))
+    params = Deed.Params(takes_out=deed.startswith("!"))
     return Step(f"{node}/{deed.removeprefix('!')}", "deed.do", node, params, timeout_s)

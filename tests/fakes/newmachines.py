@@ -32,7 +32,7 @@ class NewMachine:
         self.name, self.address = name, address
         self.heads, self.changes, self.ran, self.files, self.fails = [], {}, [], {}, ""
 
-    def run(self, argv, *, timeout_s, repeatable=False):
+    def run(self, argv, *, timeout_s, repeatable=False, **_):
         what = SCRIPTS[argv[2]]
         self.ran.append((what, *argv[4:]))
         if what == self.fails:

@@ -29,8 +29,9 @@ class Signer:
         self.framed = b"\x99" + len(self.body).to_bytes(2) + self.body
         self.fingerprint = hashlib.sha1(self.framed, usedforsecurity=False).hexdigest().upper()
 
-    def key(self, expires=None, *, signed_by=(), revoked=False, signed=CREATED + 1):
-        """The public key, with the given expiry."""
+    def key(self, expires=None, *, revoked=False, signed=None):
+        """The public key, with the given expiry. By default, a later expiry has a later signature."""
+        signed = signed or CREATED + int(expires or 2**32) // 1000
         named = self.framed + b"\xb4" + len(self.name).to_bytes(4) + self.name
         lifetime = b"\x05\x09" + int(expires - CREATED).to_bytes(4) if expires else b""
         return b"".join([
@@ -38,7 +39,6 @@ class Signer:
             self._sign(0x20, self.framed) if revoked else b"",
             packet(13, self.name),
             self._sign(0x13, named, lifetime, signed),
-            *(other._sign(0x10, named) for other in signed_by),
         ])  # fmt: skip
 
     def _sign(self, kind, subject, more=b"", at=CREATED + 1):

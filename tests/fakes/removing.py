@@ -119,7 +119,7 @@ class LeavingHost(FakeHost):
     """A host."""
 
     def run(self, argv, *, timeout_s, **how):
-        if argv == ["sh", "-c", STOP_API_SERVER]:
+        if argv[2:3] == [STOP_API_SERVER]:
             assert self.name in self._site.members.values(), "its API server kept clients waiting"
             self._life.effect(("stop", self.name), lambda: self._site.halt(self._machine))
             return Completed(tuple(argv), 0, b"", b"", 0.1)

@@ -334,7 +334,7 @@ class FakeMachine:
     def _program(self, argv, errand):  # noqa: C901, PLR0911  one case for each command
         if tuple(argv) in self.taught:
             return self.taught[tuple(argv)](errand)
-        if tuple(argv[:4]) == WITH_DETOUR:
+        if argv[2:3] == [WITH_DETOUR]:
             self.detours += 1
             return self._program(argv[4:], errand)
         match argv:

@@ -4,11 +4,12 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
-from orchestrator.engine.actions import StepContext
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.actions import RunOnce, StepContext
+from orchestrator.engine.plan import Done, Plan
 from tests.fakes.crash import Life
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld
+from tests.fakes.steps import stored
 
 
 @dataclass
@@ -17,7 +18,7 @@ class Stage:
 
     Attributes:
         plan: Defaults to an upgrade plan.
-        past: The journal's contents.
+        previous: The journal's contents.
         life: The process. Replacing it simulates a new process, whose actions have no state.
     """
 
@@ -54,8 +55,8 @@ class Stage:
         return self.doing.decide(self.facts(), self.step, self.previous)
 
     def apply(self):
-        now = self.facts()
-        self.previous.setdefault(self.step.id, now)
+        facts = self.facts()
+        self.previous.setdefault(self.step.id, stored(facts))
         clock = self.world.clock
         applying = StepContext(
             "run-1",
@@ -66,7 +67,9 @@ class Stage:
             lambda: None,
             self.previous[self.step.id],
         )
-        self.doing.apply(self.writer, self.step, now, applying)
+        self.doing.apply(self.writer, self.step, facts, applying)
+        if isinstance(self.doing, RunOnce):
+            return Done(self.doing.result(facts, self.step))
         return self.decide()
 
 

@@ -19,16 +19,17 @@ def step(action, node="cp-1", timeout_s=60.0, step_id="", **params):
 
 
 def facts_for(action, values):
-    """The facts that an action's `decide` takes; those that are not given are empty."""
+    """The facts that an action's `decide` takes. Those that are not given are empty, and others are ignored."""
     if isinstance(values, msgspec.Struct):
         return values
     owner = next(base for base in type(action).__mro__ if "decide" in vars(base))
     kind = eval(owner.decide.__annotations__["facts"], vars(sys.modules[owner.__module__]), vars(owner))
-    assert set(values) <= set(kind.__struct_fields__)
+    if "listed" in kind.__struct_fields__:  # the member list is nested in the facts of a member's host
+        values = {**values, "listed": values}
     return msgspec.convert({**_empty(kind), **values}, kind)
 
 
-def decide(action, facts, step, previous):
+def decision_of(action, facts, step, previous):
     return action.decide(facts_for(action, facts), step, previous)
 
 

@@ -3,15 +3,11 @@
 import msgspec
 
 from orchestrator.engine import journal, runner
+from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.drain import plan as planners
-from orchestrator.maintenance.drain.job_steps import AwaitJobs
-from orchestrator.maintenance.drain.moves.steps import EndMoves
-from orchestrator.maintenance.drain.request_steps import WithdrawRequests
-from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.cluster import FakeCluster
@@ -62,16 +58,7 @@ class World:
             self.drain_workers.append(FakeWorkers(self.clock, self.cluster.next_at))
             return self.drain_workers[-1]
 
-        every = (
-            Cordon(),
-            Uncordon(),
-            RestoreScheduling(),
-            EndMoves(),
-            WithdrawRequests(),
-            AwaitJobs(self.clock),
-            Drain(make_workers, self.clock),
-        )
-        return {action.params.ACTION: action for action in every}
+        return Actions(Tools(self.clock, make_workers))
 
     def place(self, run):
         return self.root / run

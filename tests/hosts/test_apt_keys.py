@@ -11,7 +11,6 @@ import pytest
 from orchestrator.cluster.facts.openpgp import parse_keys
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.commands.upgrade.signing_key.command import find_renewals
-from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
 from orchestrator.errors import Refused
@@ -126,13 +125,13 @@ def test_the_key_comes_from_a_mirror_with_a_password_and_from_a_directory(tmp_pa
     assert "secret" not in node.ask("n", OFFERS, "1.37")
 
 
-def test_a_new_key_that_the_known_one_has_signed_is_added_without_a_question(tmp_path, site):
+def test_new_key_must_be_trusted_even_if_the_known_one_has_signed_it(tmp_path, site):
     node, path = node_with(tmp_path, site, "successor")
 
-    plan = planned(node)
-    carry_out(node, plan.steps)
+    with pytest.raises(Refused):
+        planned(node)
+    carry_out(node, planned(node, trusted=[site.gpg.fingerprint("successor")]).steps)
 
-    assert "signed" in plan.notes[0]
     assert keys_of(site, node, path).keys() == {site.gpg.fingerprint(name) for name in ("known", "docker", "successor")}
 
 
@@ -162,13 +161,9 @@ def test_without_a_key_that_the_host_may_get_the_error_of_apt_stays(tmp_path, si
 
 @pytest.mark.parametrize("algorithm", ["rsa2048", "ed25519", "nistp256", "nistp384"])
 def test_the_signatures_of_gpg_are_verified(site, algorithm):
-    site.gpg.make(algorithm, algorithm)
-    site.gpg.certify("docker", by=algorithm)
+    [key] = parse_keys(site.gpg.make(algorithm, algorithm))
 
-    [key], [signed], [other] = (parse_keys(site.gpg.export(name)) for name in (algorithm, "docker", "stranger"))
-
-    assert key.fingerprint == site.gpg.fingerprint(algorithm)
-    assert (is_genuine(key), has_signed(key, signed), has_signed(key, other)) == (True, True, False)
+    assert (key.fingerprint, key.is_valid) == (site.gpg.fingerprint(algorithm), True)
 
 
 def test_gpg_accepts_the_keys_that_other_tests_make(site):

@@ -114,10 +114,10 @@ def test_minikube_is_reached_by_its_driver_with_and_without_the_api(app, tmp_pat
     assert [app.location_of(node), app.location_of(saved)] == [location, location]
 
 
-def test_only_cluster_and_hosts_know_how_hosts_are_found():
+def test_only_cluster_and_transport_know_how_hosts_are_found():
     root = Path(orchestrator.__file__).parent
     private = re.compile(r'saved_nodes\(|saved_other_hosts\(|use_offline_session\(|find_services\(|"ssh://')
 
     users = {path.relative_to(root).parts[0] for path in root.rglob("*.py") if private.search(path.read_text())}
 
-    assert users == {"cluster", "hosts"}
+    assert users == {"cluster", "transport"}

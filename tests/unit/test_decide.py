@@ -5,7 +5,7 @@ import pytest
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
-from tests.fakes.steps import step
+from tests.fakes.steps import decision_of, step
 
 CORDON, UNCORDON, RESTORE = Cordon(), Uncordon(), RestoreScheduling()
 SCHEDULABLE = {"unschedulable": False, "owner": None, "reason": None, "run": None}
@@ -15,7 +15,7 @@ WITHOUT_REASON = {**ANNS, "reason": ""}
 
 
 def drain(*, previous=(), unschedulable=True, **found):
-    action = Drain(make_workers=None, clock=None)
+    action = Drain()
     nothing = {
         "evict": [],
         "refused": {},
@@ -27,7 +27,9 @@ def drain(*, previous=(), unschedulable=True, **found):
         "without": {},
     }
     facts = {"unschedulable": unschedulable, **nothing, **found}
-    return action.decide(facts, step("node.drain", "n1", cordon="0/n1/node.cordon"), {key: {} for key in previous})
+    return decision_of(
+        action, facts, step("node.drain", "n1", cordon="0/n1/node.cordon"), {key: {} for key in previous}
+    )
 
 
 @pytest.mark.parametrize(
@@ -40,7 +42,7 @@ def drain(*, previous=(), unschedulable=True, **found):
     ],
 )
 def test_cordon_is_only_needed_if_the_node_has_none_from_any_owner(facts, decision):
-    assert isinstance(CORDON.decide(facts, step("node.cordon", "n1", owner="bob@pc", reason=""), {}), decision)
+    assert isinstance(decision_of(CORDON, facts, step("node.cordon", "n1", owner="bob@pc", reason=""), {}), decision)
 
 
 @pytest.mark.parametrize(
@@ -60,7 +62,9 @@ def test_cordon_is_only_needed_if_the_node_has_none_from_any_owner(facts, decisi
     ],
 )
 def test_another_owners_cordon_is_undone_only_by_force(facts, owner, force, decision):
-    assert isinstance(UNCORDON.decide(facts, step("node.uncordon", "n1", owner=owner, force_owner=force), {}), decision)
+    assert isinstance(
+        decision_of(UNCORDON, facts, step("node.uncordon", "n1", owner=owner, force_owner=force), {}), decision
+    )
 
 
 @pytest.mark.parametrize(
@@ -76,11 +80,11 @@ def test_another_owners_cordon_is_undone_only_by_force(facts, owner, force, deci
 def test_undo_only_removes_the_runs_own_cordon(facts, found_unschedulable, decision):
     asked = step("node.restore_scheduling", "n1", of_run="run-7", found_unschedulable=found_unschedulable)
 
-    assert isinstance(RESTORE.decide(facts, asked, {}), decision)
+    assert isinstance(decision_of(RESTORE, facts, asked, {}), decision)
 
 
 def test_cordon_of_another_owner_is_reported_with_its_owner_and_the_override():
-    blocked = UNCORDON.decide(ANNS, step("node.uncordon", "n1", owner="bob@pc", force_owner=False), {})
+    blocked = decision_of(UNCORDON, ANNS, step("node.uncordon", "n1", owner="bob@pc", force_owner=False), {})
 
     assert "ann@pc (disk)" in blocked.why
     assert blocked.with_flags == ("--accept ForeignCordon",)
@@ -89,7 +93,7 @@ def test_cordon_of_another_owner_is_reported_with_its_owner_and_the_override():
 def test_cordon_from_before_the_run_stays_with_the_command_that_removes_it():
     undo = step("node.restore_scheduling", "n1", of_run="run-7", found_unschedulable=True)
 
-    assert "orchestrator uncordon n1" in RESTORE.decide(ANNS, undo, {}).why
+    assert "orchestrator uncordon n1" in decision_of(RESTORE, ANNS, undo, {}).why
 
 
 def test_a_drain_is_done_when_nothing_is_left_to_evict():

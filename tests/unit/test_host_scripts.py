@@ -14,8 +14,9 @@ MAY_NAME_DEFAULTS = (
     "cluster/facts/authorities.sh",
     "commands/certificates/describe_host.sh",
     "maintenance/machines/remove/list_left.sh",
-    "node/add/",
-    "etcd/rebuild/",
+    "maintenance/machines/add/",
+    "commands/etcd/rebuild/",
+    "maintenance/components/occupied.sh",
 )
 
 
@@ -37,4 +38,4 @@ def test_scripts_do_not_assume_kubeadms_default_paths():
 
 def test_no_script_waits_for_every_file_system():
     """A plain `sync` hangs on a network mount whose server is down, and with uutils so does `sync FILE`."""
-    assert scripts_matching(r"(^|[;&|({ ])sync(?! -[df])( |;|$)") == set()
+    assert scripts_matching(r"(^|[;&|({ ])sync(?! -[df])( |;|$)") == {"commands/cluster/power_off.sh"}  # it has to

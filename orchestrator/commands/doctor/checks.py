@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
 
 from orchestrator import suggest
 from orchestrator.kube import versions
 from orchestrator.kube.server_info import Credentials, ServerAnswer
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 PYTHON_FROM = (3, 11)
 #: The supported minor versions of Kubernetes 1.
@@ -25,108 +24,104 @@ PERMISSION_ALIASES = {"undo": "release"}
 PERMISSIONS_PREFIX = "permissions: "
 
 
-class Level(StrEnum):
-    """The severity of a finding."""
-
-    OK = "ok"
-    WARNING = "warning"
-    FAILED = "failed"
+def passed(check: str, evidence: str) -> Finding:
+    """Report a check that has passed."""
+    return Finding(check, Severity.NOTE, CLUSTER, evidence, "")
 
 
-@dataclass(frozen=True, slots=True)
-class CheckResult:
-    """The result of one check."""
-
-    check: str  # the name of the check
-    level: Level
-    evidence: str  # what was found
-    remedy: str = ""  # what to do; "" for nothing
+def warning(check: str, evidence: str, remedy: str = "") -> Finding:
+    """Report something that works, but needs a look."""
+    return Finding(check, Severity.WARNING, CLUSTER, evidence, remedy)
 
 
-def worst(findings: Iterable[CheckResult]) -> Level:
-    """Return the worst level of the findings."""
-    order = list(Level)
-    return max((f.level for f in findings), key=order.index, default=Level.OK)
+def failed(check: str, evidence: str, remedy: str = "") -> Finding:
+    """Report something that makes commands fail."""
+    return Finding(check, Severity.ERROR, CLUSTER, evidence, remedy)
 
 
-def python(version: Sequence[int]) -> CheckResult:
+def worst(findings: Iterable[Finding]) -> Severity:
+    """Return the highest severity of the findings."""
+    return min((finding.severity for finding in findings), key=list(Severity).index, default=Severity.NOTE)
+
+
+def python(version: Sequence[int]) -> Finding:
     """Check the version of Python."""
     text = ".".join(str(n) for n in version[:3])
     if tuple(version[:2]) >= PYTHON_FROM:
-        return CheckResult("python", Level.OK, text)
+        return passed("python", text)
     wanted = ".".join(str(n) for n in PYTHON_FROM)
-    return CheckResult("python", Level.FAILED, text, f"install Python {wanted} or later")
+    return failed("python", text, f"install Python {wanted} or later")
 
 
-def mode(check: str, path: str, mode: int, *, directory: bool) -> CheckResult:
+def mode(check: str, path: str, mode: int, *, directory: bool) -> Finding:
     """Check that other users cannot access a file or a directory."""
     evidence = f"{path} (mode {mode:04o})"
     if not mode & 0o077:
-        return CheckResult(check, Level.OK, evidence)
+        return passed(check, evidence)
     remedy = f"chmod {'0700' if directory else '0600'} {path}"
-    return CheckResult(check, Level.WARNING, f"{evidence}: other users on this machine can access it", remedy)
+    return warning(check, f"{evidence}: other users on this machine can access it", remedy)
 
 
-def connection(server: str, answer: ServerAnswer) -> CheckResult:
+def connection(server: str, answer: ServerAnswer) -> Finding:
     """Check the API server's response time."""
     evidence = f"{server} responds in {answer.took_s * 1000:.0f} ms"
     if answer.took_s <= SLOW_S:
-        return CheckResult("connection", Level.OK, evidence)
-    return CheckResult("connection", Level.WARNING, evidence, "check the network, any proxy, and the API server's load")
+        return passed("connection", evidence)
+    return warning("connection", evidence, "check the network, any proxy, and the API server's load")
 
 
-def clock(ahead_s: float | None) -> CheckResult:
+def clock(ahead_s: float | None) -> Finding:
     """Compare this machine's clock with the server's."""
     if ahead_s is None:
-        return CheckResult("clock", Level.WARNING, "unknown: the API server's response has no Date header")
+        return warning("clock", "unknown: the API server's response has no Date header")
     if abs(ahead_s) <= CLOCK_S:
-        return CheckResult("clock", Level.OK, f"within {math.ceil(abs(ahead_s))}s of the API server")
+        return passed("clock", f"within {math.ceil(abs(ahead_s))}s of the API server")
     side = "behind" if ahead_s > 0 else "ahead of"
     text = f"{abs(ahead_s):.0f}s {side} the API server, which affects locks and certificate checks"
-    return CheckResult("clock", Level.WARNING, text, "synchronize this machine's clock; check it with timedatectl")
+    return warning("clock", text, "synchronize this machine's clock; check it with timedatectl")
 
 
-def server_version(text: str) -> CheckResult:
+def server_version(text: str) -> Finding:
     """Check whether the server's version is supported."""
     version = versions.parse(text)
     known = f"supported: 1.{SUPPORTED[0]} to 1.{SUPPORTED[-1]}"
     if version is None:
-        return CheckResult("server version", Level.WARNING, f"unknown ({text or 'not reported'}); {known}")
+        return warning("server version", f"unknown ({text or 'not reported'}); {known}")
     if version.major != 1 or version.minor not in SUPPORTED:
         remedy = "try it on a test cluster first, or use a release of this tool that supports it"
-        return CheckResult("server version", Level.WARNING, f"{text} is not supported; {known}", remedy)
-    return CheckResult("server version", Level.OK, f"{text}; {known}")
+        return warning("server version", f"{text} is not supported; {known}", remedy)
+    return passed("server version", f"{text}; {known}")
 
 
-def expiry(check: str, subject: str, at: float | None, now: float, remedy: str) -> CheckResult:
+def expiry(check: str, subject: str, at: float | None, now: float, remedy: str) -> Finding:
     """Check when something expires. `remedy` says how to renew it."""
     if at is None:
-        return CheckResult(check, Level.WARNING, f"{subject}: expiry date unknown")
+        return warning(check, f"{subject}: expiry date unknown")
     if at <= now:
-        return CheckResult(check, Level.FAILED, f"{subject} expired {_days(now - at)} ago", remedy)
+        return failed(check, f"{subject} expired {_days(now - at)} ago", remedy)
     evidence = f"{subject} expires in {_days(at - now)}"
     if at - now < SOON_S:
-        return CheckResult(check, Level.WARNING, evidence, remedy)
-    return CheckResult(check, Level.OK, evidence)
+        return warning(check, evidence, remedy)
+    return passed(check, evidence)
 
 
-def credentials(found: Credentials, now: float, *, encrypted: bool = True, remedy: str = "") -> CheckResult:
+def credentials(found: Credentials, now: float, *, encrypted: bool = True, remedy: str = "") -> Finding:
     """Check the user's credentials. They are not sent over plain HTTP. `remedy` replaces the default hint."""
     if not encrypted:
-        return CheckResult("credentials", Level.WARNING, "none are sent, because the server URL is plain http")
+        return warning("credentials", "none are sent, because the server URL is plain http")
     renew = suggest.orchestrator("certificates renew")
     remedy = remedy or f"get a new kubeconfig, or log in again; for a copy of kubeadm's admin.conf: {renew}"
     if found.kind == "none":
-        return CheckResult("credentials", Level.WARNING, "none: every request is anonymous", remedy)
+        return warning("credentials", "none: every request is anonymous", remedy)
     if found.renews:
-        return CheckResult("credentials", Level.OK, f"{found.kind}, renewed automatically")
+        return passed("credentials", f"{found.kind}, renewed automatically")
     if found.kind == "token" and found.expires is not None and now < found.expires < now + SOON_S:
         # Tokens are short-lived on purpose: only an expired one is a problem.
-        return CheckResult("credentials", Level.OK, f"token expires in {_days(found.expires - now)}")
+        return passed("credentials", f"token expires in {_days(found.expires - now)}")
     return expiry("credentials", found.kind, found.expires, now, remedy)
 
 
-def permissions(commands: Mapping[str, Mapping[str, str]]) -> tuple[CheckResult, ...]:
+def permissions(commands: Mapping[str, Mapping[str, str]]) -> tuple[Finding, ...]:
     """Report which permissions each command lacks.
 
     `commands` maps each command to its missing permissions. Each of those maps to the flag that needs it, to
@@ -140,14 +135,14 @@ def current_name(command: str) -> str:
     return next((name for name, old in PERMISSION_ALIASES.items() if old == command), command)
 
 
-def _permission(command: str, missing: Mapping[str, str]) -> CheckResult:
+def _permission(command: str, missing: Mapping[str, str]) -> Finding:
     check = PERMISSIONS_PREFIX + command
     if not missing:
-        return CheckResult(check, Level.OK, "granted")
+        return passed(check, "granted")
     rules = "; ".join(f"{rule} ({flag})" if flag else rule for rule, flag in missing.items())
-    level = Level.WARNING if all(missing.values()) else Level.FAILED
+    report = warning if all(missing.values()) else failed
     roles = suggest.orchestrator("doctor --for", current_name(command), "--roles")
-    return CheckResult(check, level, f"missing: {rules}", f"to print the RBAC roles that grant them: {roles}")
+    return report(check, f"missing: {rules}", f"to print the RBAC roles that grant them: {roles}")
 
 
 def _days(seconds: float) -> str:

@@ -12,8 +12,9 @@ from orchestrator.cli.options import Common, Output
 from orchestrator.cli.output import show, write
 from orchestrator.commands.doctor import command as examination
 from orchestrator.commands.doctor import output
-from orchestrator.commands.doctor.checks import Level, worst
+from orchestrator.commands.doctor.checks import worst
 from orchestrator.commands.doctor.output import doctor_report
+from orchestrator.maintenance.findings import Severity
 from orchestrator.output.manifests import all_as_json, all_as_yaml
 
 #: The exit code if a check failed.
@@ -46,5 +47,5 @@ def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> Non
     findings = examination.examine(app, examination.chosen(commands))
     text = output.doctor(findings, verbose=common.verbose or bool(commands))
     show(common.output, doctor_report(findings), text)
-    if worst(findings) is Level.FAILED:
+    if worst(findings) is Severity.ERROR:
         raise typer.Exit(FAILED)

@@ -15,7 +15,6 @@ from typing import Any
 from orchestrator import features, suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.doctor import checks
-from orchestrator.commands.doctor.checks import CheckResult, Level
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube import kubeconfig, permissions, rancher
@@ -23,6 +22,7 @@ from orchestrator.kube.failures import RENEWAL_BY_RESTART
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.server_info import ServerInfo
+from orchestrator.maintenance.findings import Finding
 from orchestrator.text import elapsed, names
 
 #: Runs in these states wait for `resume` or `undo`.
@@ -65,12 +65,12 @@ def roles(commands: Sequence[str] | None) -> list[dict[str, Any]]:
     return manifests
 
 
-def examine(app: Connection, commands: Sequence[str]) -> tuple[CheckResult, ...]:
+def examine(app: Connection, commands: Sequence[str]) -> tuple[Finding, ...]:
     """Run all checks, in the order in which commands depend on them."""
     return tuple(_findings(app, commands))
 
 
-def _findings(app: Connection, commands: Sequence[str]) -> Iterator[CheckResult]:
+def _findings(app: Connection, commands: Sequence[str]) -> Iterator[Finding]:
     yield checks.python(sys.version_info[:3])
     yield from _state()
     try:
@@ -95,24 +95,24 @@ def _findings(app: Connection, commands: Sequence[str]) -> Iterator[CheckResult]
     yield _lock(app)
 
 
-def _failure(check: str, err: OrchestratorError) -> CheckResult:
+def _failure(check: str, err: OrchestratorError) -> Finding:
     notes = getattr(err, "__notes__", ())
-    return CheckResult(check, Level.FAILED, "; ".join([str(err), *notes]), err.remedy)
+    return checks.failed(check, "; ".join([str(err), *notes]), err.remedy)
 
 
-def _state() -> Iterator[CheckResult]:
+def _state() -> Iterator[Finding]:
     """Check the state directory, and look for unfinished runs."""
     root = runs.root()
     place = next(p for p in (root, *root.parents) if p.exists())
     if not place.is_dir():
         remedy = f"move {place} away, or set XDG_STATE_HOME to a directory"
-        yield CheckResult("state directory", Level.FAILED, f"{place} is not a directory", remedy)
+        yield checks.failed("state directory", f"{place} is not a directory", remedy)
         return
     if not os.access(place, os.W_OK | os.X_OK):
-        yield CheckResult("state directory", Level.FAILED, f"{place} is not writable", f"chown or chmod {place}")
+        yield checks.failed("state directory", f"{place} is not writable", f"chown or chmod {place}")
         return
     if place != root:
-        yield CheckResult("state directory", Level.OK, f"{root} will be created by the first run")
+        yield checks.passed("state directory", f"{root} will be created by the first run")
         return
     yield checks.mode("state directory", str(root), stat.S_IMODE(root.stat().st_mode), directory=True)
     unfinished = [r for r in runs.listing() if r.state in UNFINISHED]
@@ -122,24 +122,24 @@ def _state() -> Iterator[CheckResult]:
         remedy = f"to continue: {suggest.orchestrator('resume', run)}\nto undo: {suggest.orchestrator('undo', run)}"
         if unfinished[0].state == "damaged":
             remedy = f"inspect {runs.directory(run)}, and delete it if you no longer need it"
-        yield CheckResult("unfinished runs", Level.WARNING, named, remedy)
+        yield checks.warning("unfinished runs", named, remedy)
     else:
-        yield CheckResult("unfinished runs", Level.OK, "none")
+        yield checks.passed("unfinished runs", "none")
 
 
-def _kubeconfig(choice: Choice) -> Iterator[CheckResult]:
+def _kubeconfig(choice: Choice) -> Iterator[Finding]:
     for path in choice.files:
         if os.access(path, os.R_OK):
             yield checks.mode("kubeconfig", str(path), stat.S_IMODE(path.stat().st_mode), directory=False)
         else:
-            yield CheckResult("kubeconfig", Level.FAILED, f"{path} cannot be read", f"chown or chmod {path}")
+            yield checks.failed("kubeconfig", f"{path} cannot be read", f"chown or chmod {path}")
     named = f"{choice.context}: cluster {choice.cluster}, user {choice.user}" if choice.context else "in-cluster"
     if choice.login and choice.login.as_user:
         named += f", impersonating {choice.login.as_user}"
-    yield CheckResult("context", Level.OK, named)
+    yield checks.passed("context", named)
 
 
-def _expiry(app: Connection, version: str) -> Iterator[CheckResult]:
+def _expiry(app: Connection, version: str) -> Iterator[Finding]:
     """Check when credentials and certificates expire. This may explain why the server is unreachable.
 
     `version` is the server's version, or "" if it is unknown.
@@ -161,7 +161,7 @@ def _expiry(app: Connection, version: str) -> Iterator[CheckResult]:
     yield checks.expiry("server certificate", "certificate", server_expires, now, remedy)
 
 
-def _permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[CheckResult]:
+def _permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
     try:
         # One command may always need what another needs only with a flag.
         plain = dict.fromkeys(replace(rule, flag="") for rule in permissions.of(commands))
@@ -177,19 +177,19 @@ def _permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[CheckRes
     yield from checks.permissions(lacking)
 
 
-def _lock(app: Connection) -> CheckResult:
+def _lock(app: Connection) -> Finding:
     try:
         record = KubeLeases(app.session).read()
     except OrchestratorError as err:
         return _failure("run lock", err)
     if record is None:
-        return CheckResult("run lock", Level.OK, "not held")
+        return checks.passed("run lock", "not held")
     now = app.clock.wall()
     held = f"held by {record.holder} for run {record.run or 'unknown'}"
     if now < record.renewed + record.duration_s:
         text = f"{held}, acquired {elapsed(now - record.acquired)} ago"
-        return CheckResult("run lock", Level.WARNING, text, "wait for that run to finish, or ask its owner")
+        return checks.warning("run lock", text, "wait for that run to finish, or ask its owner")
     text = f"{held}, not renewed for {elapsed(now - record.renewed)}; the next run will take it over"
     resume = suggest.orchestrator("resume", record.run)
     remedy = f"on the machine that started that run: {resume}" if record.run else ""
-    return CheckResult("run lock", Level.WARNING, text, remedy)
+    return checks.warning("run lock", text, remedy)

@@ -7,46 +7,51 @@ from collections.abc import Sequence
 
 from orchestrator import suggest
 from orchestrator.commands.doctor import checks
-from orchestrator.commands.doctor.checks import CheckResult, Level
-from orchestrator.commands.doctor.schema import DoctorReport
+from orchestrator.commands.doctor.schema import DoctorReport, FindingShape
+from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.output.bodies import build
 from orchestrator.output.text import count, wrapped
 
 _LEVEL = 9
+#: What `doctor` calls each severity, on the screen and in JSON.
+_LEVELS = {Severity.NOTE: "ok", Severity.WARNING: "warning", Severity.ERROR: "failed"}
 
 
-def doctor(findings: Sequence[CheckResult], *, verbose: bool = False) -> str:
+def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
     """Format the result of `doctor`. Without `verbose`, the commands that have all their permissions share a row."""
     rows = list(findings) if verbose else _with_one_row_for_granted(findings)
     width = max((len(_check_name(row)) for row in rows), default=0)
     lines = []
     for row in rows:
-        lines += wrapped(f"{row.level.value:<{_LEVEL}}{_check_name(row):<{width}}  {row.evidence}", _LEVEL + width + 2)
+        lines += wrapped(
+            f"{_LEVELS[row.severity]:<{_LEVEL}}{_check_name(row):<{width}}  {row.text}", _LEVEL + width + 2
+        )
         for hint in row.remedy.splitlines():
             lines += wrapped(f"{' ' * _LEVEL}hint: {hint}", _LEVEL + 2)
-    levels = Counter(finding.level for finding in findings)
+    levels = Counter(finding.severity for finding in findings)
     totals = {
-        Level.OK: f"{levels[Level.OK]} passed",
-        Level.WARNING: count(levels[Level.WARNING], "warning"),
-        Level.FAILED: f"{levels[Level.FAILED]} failed",
+        Severity.NOTE: f"{levels[Severity.NOTE]} passed",
+        Severity.WARNING: count(levels[Severity.WARNING], "warning"),
+        Severity.ERROR: f"{levels[Severity.ERROR]} failed",
     }
     total = ", ".join(text for level, text in totals.items() if levels[level]) + "."
     return "\n".join([*lines, "", total, f"To check access to the nodes: {suggest.orchestrator('hosts check')}"])
 
 
-def _with_one_row_for_granted(findings: Sequence[CheckResult]) -> list[CheckResult]:
-    granted = [f for f in findings if f.check.startswith(checks.PERMISSIONS_PREFIX) and f.level is Level.OK]
+def _with_one_row_for_granted(findings: Sequence[Finding]) -> list[Finding]:
+    granted = [f for f in findings if f.check.startswith(checks.PERMISSIONS_PREFIX) and f.severity is Severity.NOTE]
     if len(granted) < 2:
         return list(findings)
-    merged = CheckResult("permissions", Level.OK, f"granted for {len(granted)} commands")
+    merged = checks.passed("permissions", f"granted for {len(granted)} commands")
     return [merged if finding is granted[0] else finding for finding in findings if finding not in granted[1:]]
 
 
-def _check_name(finding: CheckResult) -> str:
+def _check_name(finding: Finding) -> str:
     _, prefix, command = finding.check.partition(checks.PERMISSIONS_PREFIX)
     return prefix + checks.current_name(command) if prefix else finding.check
 
 
-def doctor_report(findings: Sequence[CheckResult]) -> DoctorReport:
+def doctor_report(findings: Sequence[Finding]) -> DoctorReport:
     """Return the document of `doctor`."""
-    return build(DoctorReport, outcome=checks.worst(findings), findings=findings)
+    rows = [FindingShape(each.check, _LEVELS[each.severity], each.text, each.remedy) for each in findings]
+    return build(DoctorReport, outcome=_LEVELS[checks.worst(findings)], findings=rows)

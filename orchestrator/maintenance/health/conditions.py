@@ -57,46 +57,48 @@ class Comparison(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
+class HealthCondition:
     """One aspect of a cluster's health."""
 
     problems: Callable[[ClusterReader, Scope], list[str]] | None = None  # what is wrong, whatever the baseline was
     comparison: Comparison[Any] | None = None
 
 
-def conditions(tools: Tools) -> Mapping[str, Condition]:
+def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
     """Return the conditions by name, in the order in which regressions are reported. Plans store these names."""
     leases = LeaseAge(tools.clock)
     connections = tools.shared(PodConnections)  # so that an unreachable host causes only one timeout
     return {
-        "node": Condition(partial(_node_is_ready, leases)),
-        "components": Condition(_components_run),
-        "api": Condition(_api_servers_respond),
-        "leaders": Condition(partial(_leaders_are_elected, leases)),
-        "etcd": Condition(
+        "node": HealthCondition(partial(_node_is_ready, leases)),
+        "components": HealthCondition(_components_run),
+        "api": HealthCondition(_api_servers_respond),
+        "leaders": HealthCondition(partial(_leaders_are_elected, leases)),
+        "etcd": HealthCondition(
             lambda reader, scope: etcd_problems(reader, scope.node, scope.control_planes, scope.version),
             Comparison(lambda reader, scope: find_absent_members(reader, scope.control_planes), _lost_members),
         ),
-        "owners": Condition(
+        "owners": HealthCondition(
             comparison=Comparison(
                 lambda reader, _: compare.ready_pods(reader),
                 lambda ready, baseline, *_: compare.missing_pods(baseline.owners, ready),
             )
         ),
-        "daemons": Condition(
+        "daemons": HealthCondition(
             comparison=Comparison(lambda reader, scope: compare.unready_daemons(reader, scope.node), _new_daemons)
         ),
-        "budgets": Condition(
+        "budgets": HealthCondition(
             comparison=Comparison(
                 lambda reader, _: compare.read_budgets(reader),
                 lambda budgets, baseline, *_: compare.short_budgets(baseline.budgets, budgets),
             )
         ),
-        "watches": Condition(
+        "watches": HealthCondition(
             comparison=Comparison(lambda reader, scope: compare.count_watches(reader, scope.control_planes), _watches)
         ),
-        "kubelet": Condition(comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _kubelet)),
-        "pods": Condition(comparison=Comparison(partial(_read_pods, connections), _unreachable_pods)),
+        "kubelet": HealthCondition(
+            comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _kubelet)
+        ),
+        "pods": HealthCondition(comparison=Comparison(partial(_read_pods, connections), _unreachable_pods)),
     }
 
 

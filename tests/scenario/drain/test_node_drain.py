@@ -4,6 +4,7 @@ from itertools import pairwise
 
 import pytest
 
+from orchestrator.engine.actions import Tools
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.engine.plan import Blocked, Needed
 from orchestrator.engine.stopping import Stop
@@ -938,11 +939,11 @@ def test_a_drain_reads_its_facts_once_per_probe(world, cluster):
     web(cluster, 4)
     reader = cluster.reader()
 
-    facts = Drain(lambda size: None, world.clock).probe(reader, step)
+    facts = Drain(Tools(world.clock)).probe(reader, step)
 
     asked = [what for what, _ in reader.requests]
     assert (asked.count("pods_on"), asked.count("pods"), asked.count("nodes"), asked.count("node")) == (1, 1, 1, 1)
-    assert facts["evict"] == [f"default/web-{i}" for i in range(1, 5)]
+    assert list(facts.evict) == [f"default/web-{i}" for i in range(1, 5)]
 
 
 # ---- workloads without a PDB ------------------------------------------------------------------------------

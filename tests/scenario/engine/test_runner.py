@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.engine import runner
+from orchestrator.engine.actions import Wait
 from orchestrator.engine.journal import FILE, Journal, read
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.engine.plan import Blocked, Done, Needed
@@ -480,9 +481,7 @@ def test_the_second_request_to_stop_leaves_a_wait_at_once(bench):
 
 
 def test_reason_that_follows_another_at_once_still_reaches_the_console(bench):
-    class Gate(Deed):
-        only_waits = True
-
+    class Gate(Deed, Wait):
         def decide(self, facts, step, previous):
             decision = super().decide(facts, step, previous)
             return Needed("refused" if bench.clock.now() < 2 else "informer-sync") if previous and late() else decision
@@ -670,17 +669,17 @@ def test_a_preview_takes_a_block_that_an_earlier_step_clears_for_work_to_do(benc
     assert [p.decision for p in found] == [Needed("not done"), Needed("to do")]
 
 
-class Waiting:
+class Waiting(Wait):
     """Looks at what is there only once a run is under way."""
 
-    only_waits = True
+    def describe(self, step):
+        return "waits"
 
     def probe(self, reader, step):
         raise AssertionError(f"{step.id} is looked at before a run")
 
     def decide(self, facts, step, previous):
-        assert facts == {}
-        return Needed("waits")
+        raise AssertionError(f"{step.id} is decided before a run")
 
 
 def test_a_preview_does_not_look_for_what_will_only_be_waited_for(bench):

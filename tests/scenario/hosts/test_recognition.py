@@ -134,6 +134,10 @@ def app(*nodes, ca_sha256=CA_SHA256):
     return SimpleNamespace(read_only=SimpleNamespace(nodes=listed), session=session)
 
 
+def recognize_in(app, machine, boot_id):
+    recognize(app.session, lambda: app.read_only.nodes(), machine, boot_id)  # noqa: PLW0108
+
+
 def host(name, ca_sha256=CA_SHA256, place="ssh 198.18.3.13"):
     """The host of node-1, with its own name and its CA."""
     answer = SimpleNamespace(text=f"{name}\n{ca_sha256}  /etc/kubernetes/pki/ca.crt")
@@ -151,13 +155,13 @@ def host(name, ca_sha256=CA_SHA256, place="ssh 198.18.3.13"):
     ids=["before its kubelet reports", "after that", "in containers of one kernel", "with a node name of its own"],
 )
 def test_a_node_that_has_booted_is_recognized(nodes, name):
-    recognize(app(*nodes), host(name), "new")
+    recognize_in(app(*nodes), host(name), "new")
 
 
 def test_a_control_plane_that_has_booted_is_recognized_without_waiting_for_the_api():
     session = SimpleNamespace(ca_sha256=CA_SHA256)
 
-    recognize(SimpleNamespace(session=session), host("node-1"), "new")
+    recognize_in(SimpleNamespace(session=session), host("node-1"), "new")
 
 
 @pytest.mark.parametrize(
@@ -173,7 +177,7 @@ def test_a_control_plane_that_has_booted_is_recognized_without_waiting_for_the_a
 )
 def test_another_machine_is_named(nodes, found, why):
     with pytest.raises(OtherMachine, match=f"198.18.3.13 is not node-1 .*{why}"):
-        recognize(app(*nodes), found, "new")
+        recognize_in(app(*nodes), found, "new")
 
 
 @pytest.mark.parametrize(
@@ -187,7 +191,7 @@ def test_another_machine_is_named(nodes, found, why):
 )
 def test_hint_points_to_the_likely_mistake(place, remedy):
     with pytest.raises(OtherMachine) as caught:
-        recognize(app(node("node-1", "old")), host("node-1", "another", place), "new")
+        recognize_in(app(node("node-1", "old")), host("node-1", "another", place), "new")
 
     assert remedy in caught.value.remedy
 
@@ -197,11 +201,11 @@ def test_saved_node_list_is_used_while_the_api_is_down(tmp_path, monkeypatch):
     down = app()
     save_nodes(down.session, [node("node-1", "old"), node("node-2", "new")])
 
-    recognize(down, host("node-1"), "newest")
+    recognize_in(down, host("node-1"), "newest")
     with pytest.raises(OtherMachine, match="it is node-2"):
-        recognize(down, host("node-2"), "new")
+        recognize_in(down, host("node-2"), "new")
     with pytest.raises(OtherMachine, match="different cluster") as caught:
-        recognize(down, host("node-1", "another"), "newest")
+        recognize_in(down, host("node-1", "another"), "newest")
     assert "rm /" in caught.value.remedy
 
 
@@ -210,10 +214,10 @@ def test_host_with_an_unreadable_ca_is_accepted_while_the_api_is_down(tmp_path, 
     for down in (app(), app(ca_sha256="")):
         save_nodes(down.session, [node("node-1", "old")])
 
-    recognize(app(), host("node-1", ""), "new")
-    recognize(app(ca_sha256=""), host("node-1"), "new")
+    recognize_in(app(), host("node-1", ""), "new")
+    recognize_in(app(ca_sha256=""), host("node-1"), "new")
     with pytest.raises(OtherMachine):
-        recognize(app(ca_sha256=""), host("elsewhere", ""), "new")
+        recognize_in(app(ca_sha256=""), host("elsewhere", ""), "new")
 
 
 def test_a_resumed_run_recognizes_the_hosts_that_it_noted(server, cluster):

@@ -9,13 +9,13 @@ import pytest
 
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.commands.doctor import command as doctor
-from orchestrator.commands.doctor.checks import Level
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.features import permissions
+from orchestrator.maintenance.findings import Severity
 from orchestrator.operations import App
 from orchestrator.text import NAMES
 from tests.fakes.api import REVIEWS, Api
@@ -84,8 +84,8 @@ def test_findings_come_in_the_order_in_which_commands_need_them(api, tmp_path):
         "permissions: doctor",
         "run lock",
     ]
-    assert Level.FAILED not in {f.level for f in found.values()}
-    assert found["context"].evidence == "stub: cluster stub-cluster, user stub-user"
+    assert Severity.ERROR not in {f.severity for f in found.values()}
+    assert found["context"].text == "stub: cluster stub-cluster, user stub-user"
     assert api.asked("PATCH") == api.asked("PUT") == api.asked("DELETE") == []
     assert {r.path for r in api.asked("POST")} == {REVIEWS}
 
@@ -93,7 +93,7 @@ def test_findings_come_in_the_order_in_which_commands_need_them(api, tmp_path):
 def test_impersonation_is_reported(api, tmp_path):
     found = examined(api.kubeconfig(tmp_path, user={"as": "viewer"}))
 
-    assert found["context"].evidence.endswith("viewer")
+    assert found["context"].text.endswith("viewer")
 
 
 def test_each_permission_is_asked_for_once_however_many_commands_need_it(api, tmp_path):
@@ -107,7 +107,7 @@ def test_without_a_kubeconfig_the_cluster_checks_are_skipped(tmp_path):
     found = examined(tmp_path / "none")
 
     assert list(found) == ["python", "state directory", "kubeconfig"]
-    assert found["kubeconfig"].level is Level.FAILED
+    assert found["kubeconfig"].severity is Severity.ERROR
     assert found["kubeconfig"].remedy
 
 
@@ -117,8 +117,8 @@ def test_a_server_that_is_down_is_one_finding_and_the_credentials_are_still_look
 
     found = examined(path, patience_s=2.0)  # enough for a second attempt on a busy machine
 
-    assert found["connection"].level is Level.FAILED
-    assert api.url in found["connection"].evidence
+    assert found["connection"].severity is Severity.ERROR
+    assert api.url in found["connection"].text
     assert "credentials" in found
     assert not any(c.startswith(("permissions", "run lock")) for c in found)
 
@@ -127,8 +127,8 @@ def test_credentials_that_cannot_be_loaded_are_one_finding(tmp_path):
     with Api(tls=Certificates(tmp_path)) as api:
         found = examined(api.kubeconfig(tmp_path, user={"tokenFile": "/no/such/token"}))
 
-    assert found["connection"].level is Level.FAILED
-    assert "/no/such/token" in found["connection"].evidence
+    assert found["connection"].severity is Severity.ERROR
+    assert "/no/such/token" in found["connection"].text
     assert "credentials" not in found
 
 
@@ -136,8 +136,8 @@ def test_an_expired_server_certificate_is_found_although_tls_fails(tmp_path):
     with Api(tls=Certificates(tmp_path, valid_s=-2 * DAY_S)) as api:
         found = examined(api.kubeconfig(tmp_path))
 
-    assert found["connection"].level is found["server certificate"].level is Level.FAILED
-    assert "2 days ago" in found["server certificate"].evidence
+    assert found["connection"].severity is found["server certificate"].severity is Severity.ERROR
+    assert "2 days ago" in found["server certificate"].text
     assert "orchestrator certificates renew" in found["server certificate"].remedy
 
 
@@ -148,8 +148,8 @@ def test_a_client_certificate_that_expires_soon_is_a_warning(tmp_path):
         user = {"client-certificate": str(certificate), "client-key": str(key)}
         found = examined(api.kubeconfig(tmp_path, user=user))
 
-    assert found["credentials"].level is Level.WARNING
-    assert "9 days" in found["credentials"].evidence
+    assert found["credentials"].severity is Severity.WARNING
+    assert "9 days" in found["credentials"].text
 
 
 def test_a_kubeconfig_that_others_can_read_is_a_warning_with_the_command(api, tmp_path):
@@ -158,7 +158,7 @@ def test_a_kubeconfig_that_others_can_read_is_a_warning_with_the_command(api, tm
 
     found = examined(path)["kubeconfig"]
 
-    assert (found.level, found.remedy) == (Level.WARNING, f"chmod 0600 {path}")
+    assert (found.severity, found.remedy) == (Severity.WARNING, f"chmod 0600 {path}")
 
 
 def test_unfinished_runs_suggest_resume_and_undo(api, tmp_path):
@@ -166,18 +166,18 @@ def test_unfinished_runs_suggest_resume_and_undo(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path))["unfinished runs"]
 
-    assert found.level is Level.WARNING
-    assert found.evidence == f"{failed} (failed)"
+    assert found.severity is Severity.WARNING
+    assert found.text == f"{failed} (failed)"
     assert f"orchestrator resume {failed}" in found.remedy
     assert f"orchestrator undo {failed}" in found.remedy
-    assert ended not in found.evidence
+    assert ended not in found.text
 
 
 def test_of_many_unfinished_runs_a_few_are_listed_and_the_rest_counted(api, tmp_path):
     for _ in range(NAMES + 2):
         a_run()
 
-    assert examined(api.kubeconfig(tmp_path))["unfinished runs"].evidence.endswith(" and 2 more")
+    assert examined(api.kubeconfig(tmp_path))["unfinished runs"].text.endswith(" and 2 more")
 
 
 def test_a_damaged_run_does_not_suggest_resume(api, tmp_path):
@@ -186,7 +186,7 @@ def test_a_damaged_run_does_not_suggest_resume(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path))["unfinished runs"]
 
-    assert found.evidence == f"{run} (damaged)"
+    assert found.text == f"{run} (damaged)"
     assert str(runs.directory(run)) in found.remedy
     assert "resume" not in found.remedy
 
@@ -196,8 +196,8 @@ def test_finished_runs_are_ok(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path))
 
-    assert (found["unfinished runs"].level, found["unfinished runs"].evidence) == (Level.OK, "none")
-    assert found["state directory"].level is Level.OK
+    assert (found["unfinished runs"].severity, found["unfinished runs"].text) == (Severity.NOTE, "none")
+    assert found["state directory"].severity is Severity.NOTE
 
 
 def test_a_state_directory_that_cannot_be_made_is_found(api, tmp_path):
@@ -205,8 +205,8 @@ def test_a_state_directory_that_cannot_be_made_is_found(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path))["state directory"]
 
-    assert found.level is Level.FAILED
-    assert str(tmp_path / "state") in found.evidence
+    assert found.severity is Severity.ERROR
+    assert str(tmp_path / "state") in found.text
     assert "XDG_STATE_HOME" in found.remedy
 
 
@@ -218,8 +218,8 @@ def test_a_held_lock_is_reported_with_its_holder(api, tmp_path, run, age_s, resu
 
     found = examined(api.kubeconfig(tmp_path))["run lock"]
 
-    assert found.level is Level.WARNING
-    assert all(word in found.evidence for word in ("sam@desk", run))
+    assert found.severity is Severity.WARNING
+    assert all(word in found.text for word in ("sam@desk", run))
     assert ("orchestrator resume drain-9" in found.remedy) is resumable
 
 
@@ -228,7 +228,7 @@ def test_an_abandoned_lock_of_an_unknown_run_has_no_hint(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path))["run lock"]
 
-    assert found.level is Level.WARNING
+    assert found.severity is Severity.WARNING
     assert found.remedy == ""
 
 
@@ -238,8 +238,8 @@ def test_a_failed_request_is_a_finding_and_the_checks_continue(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path))
 
-    assert found["permissions"].level is found["run lock"].level is Level.FAILED
-    assert "leases is forbidden" in found["run lock"].evidence
+    assert found["permissions"].severity is found["run lock"].severity is Severity.ERROR
+    assert "leases is forbidden" in found["run lock"].text
 
 
 def test_an_optional_permission_is_only_a_warning(api, tmp_path):
@@ -251,8 +251,8 @@ def test_an_optional_permission_is_only_a_warning(api, tmp_path):
 
     found = examined(api.kubeconfig(tmp_path), ["upgrade"])["permissions: upgrade"]
 
-    assert found.level is Level.WARNING
-    assert found.evidence.endswith("get configmaps kube-proxy in kube-system (optional)")
+    assert found.severity is Severity.WARNING
+    assert found.text.endswith("get configmaps kube-proxy in kube-system (optional)")
 
 
 def test_permissions_are_those_of_the_commands_that_are_listed():
@@ -282,5 +282,5 @@ def test_k3s_renews_its_certificates_by_a_restart(tmp_path):
         api.on("GET", "/version", ok({"gitVersion": "v1.34.3+k3s1"}))
         found = examined(api.kubeconfig(tmp_path))
 
-    assert found["server version"].level is Level.OK
+    assert found["server version"].severity is Severity.NOTE
     assert "systemctl restart k3s" in found["server certificate"].remedy

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.engine.actions import Tools
 from orchestrator.engine.plan import Blocked, Done
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, Refused
@@ -13,7 +14,7 @@ from orchestrator.maintenance.system.plan import HostTask, system
 from orchestrator.maintenance.system.reboot_steps import Reboot
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import SiteWorld
-from tests.fakes.steps import step
+from tests.fakes.steps import step, stored
 from tests.fakes.time import FakeClock
 from tests.fakes.world import FLAGS
 
@@ -240,8 +241,8 @@ def test_machine_that_has_not_joined_is_done_once_it_has_booted():
     """The API server is not asked: it does not know the machine."""
     boots = iter(("first", "second"))
     bare = SimpleNamespace(ask=lambda *_: f"@@boot\n {next(boots)}\n")
-    action, reboot = Reboot(FakeClock()), step("system.reboot", "spare", bare=True)
+    action, reboot = Reboot(Tools(FakeClock())), step("system.reboot", "spare", bare=True)
 
     before = action.probe(bare, reboot)
 
-    assert isinstance(action.decide(action.probe(bare, reboot), reboot, {reboot.id: before}), Done)
+    assert isinstance(action.decide(action.probe(bare, reboot), reboot, {reboot.id: stored(before)}), Done)

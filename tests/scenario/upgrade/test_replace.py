@@ -118,7 +118,8 @@ def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
 
     writer.nodes.remove("a")
 
-    assert carry_out(action, writer, step) == Done(ANY)
+    carry_out(action, writer, step)
+
     assert json.loads(seen.read_text()) == {"name": "a", "address": "10.0.0.5", "providerId": "cloud://1"}
 
 

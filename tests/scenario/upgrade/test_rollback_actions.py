@@ -15,7 +15,7 @@ from tests.fakes.apt_scripts import DOWNGRADE
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import FakeSite
 from tests.fakes.site_machines import FakePackage
-from tests.fakes.steps import step
+from tests.fakes.steps import step, stored
 from tests.fakes.time import FakeClock
 
 OLD = "v1.36.3"
@@ -87,7 +87,7 @@ def upgraded(site):
 def carried_out(doing, writer, it, before=None):
     now = doing.probe(writer, it)
     clock = FakeClock()
-    run = StepContext("run-1", it, None, clock, lambda *_, **__: None, lambda: None, before or now)
+    run = StepContext("run-1", it, None, clock, lambda *_, **__: None, lambda: None, before or stored(now))
     doing.apply(writer, it, now, run)
     return writer.done
 
@@ -264,7 +264,9 @@ def test_lost_package_hold_is_detected(site):
     site.machines["cp-1"].packages["kubeadm"] = FakePackage("1.36.3", held=False)
     now = DowngradePackages().probe(writer, it)
 
-    assert DowngradePackages().decide(now, it, {it.id: {**now, "held": ["kubeadm"]}}) == Needed(Mentions("kubeadm"))
+    assert DowngradePackages().decide(now, it, {it.id: {**stored(now), "held": ["kubeadm"]}}) == Needed(
+        Mentions("kubeadm")
+    )
 
 
 def test_kubeadm_config_is_not_read_while_the_api_is_down(site):

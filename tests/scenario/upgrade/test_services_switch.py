@@ -7,11 +7,12 @@ import pytest
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.commands.upgrade.services.steps import SwitchService
-from orchestrator.engine.actions import StepContext
+from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Step
 from orchestrator.errors import CommandFailed, GoalNotReached, Refused
 from tests.fakes.services import section, service_answer
+from tests.fakes.steps import stored
 from tests.fakes.time import FakeClock
 
 HOSTS = ("a", "b", "c")
@@ -53,9 +54,11 @@ class Members:
 
 def switch(hosts):
     clock = FakeClock()
-    action = SwitchService(clock)
+    action = SwitchService(Tools(clock))
     now = action.probe(hosts, STEP)
-    action.apply(hosts, STEP, now, StepContext("run-1", STEP, None, clock, lambda *_, **__: None, lambda: None, now))
+    action.apply(
+        hosts, STEP, now, StepContext("run-1", STEP, None, clock, lambda *_, **__: None, lambda: None, stored(now))
+    )
 
 
 def test_a_member_is_switched_with_the_version_to_roll_back_to():

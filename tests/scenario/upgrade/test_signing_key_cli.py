@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.cluster.facts.openpgp import parse_keys
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.commands.upgrade.signing_key.command import find_renewals
 from orchestrator.errors import Refused
@@ -40,7 +41,7 @@ def having(apps, copy, published, *, needed=False):
     """The hosts have this copy. If the published key is `needed`, apt refuses the repository without it."""
     for machine in apps.site.machines.values():
         machine.keys = section(f"key {KEYRING}", copy) + section("published", published)
-        machine.needed_key = base64.b64encode(published).decode() if needed else ""
+        machine.needed_key = base64.b64encode(parse_keys(published)[0].packets).decode() if needed else ""
 
 
 def told(said):
@@ -70,6 +71,15 @@ def test_a_later_copy_is_the_first_step_on_each_host(run, apps, days):
     assert [(severity, "renew" in text) for severity, text in told(said)] == [("note", True)]
     assert (said.code, renewed(said)) == (0, [(1, "cp-1"), (1, "node-1")])
     assert json.loads(said.out)["hops"][0]["to"] == "v1.37.2"
+
+
+def test_revoked_key_is_reported_and_not_renewed(run, apps):
+    having(apps, KNOWN.key(NOW + 400 * DAY), KNOWN.key(NOW + 800 * DAY, revoked=True))
+
+    said = run("plan", "-o", "json")
+
+    assert ("warning", True) in [(severity, KNOWN.fingerprint in text) for severity, text in told(said)]
+    assert renewed(said) == []
 
 
 def test_a_cluster_that_is_up_to_date_gets_the_later_copy_too(run, apps):

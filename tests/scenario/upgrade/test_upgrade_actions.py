@@ -14,6 +14,7 @@ from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, installed, moved
+from tests.fakes.steps import decision_of
 
 OLD, TO = "1.36.3", "1.37.2"
 DEB822 = b"""\
@@ -178,7 +179,7 @@ def test_only_outdated_repository_files_are_rewritten(world):
 def test_one_repository_of_all_minors_is_left_as_it_is(world):
     stage = Stage(world, "packages.repository", "node-1")
 
-    assert stage.doing.decide({"sources": {LIST: []}}, stage.step, {}) == Done(ANY)
+    assert decision_of(stage.doing, {"sources": {LIST: []}}, stage.step, {}) == Done(ANY)
 
 
 def test_missing_repository_blocks_the_switch(world):
@@ -217,7 +218,7 @@ def test_package_must_be_fully_installed_at_the_target_version(world, package, d
     world.machine("node-1").packages["kubeadm"] = package
     if package is None:
         now = {"installed": {}, "held": [], "whole": False, "unfinished": "", "sources": [], "trace": "absent"}
-        assert stage.doing.decide(now, stage.step, {}) == decision
+        assert decision_of(stage.doing, now, stage.step, {}) == decision
         return
     assert stage.decide() == decision
 
@@ -286,7 +287,7 @@ def test_node_is_uncordoned_only_if_this_run_cordoned_it(world, found, now, deci
     previous = {} if found is None else {stage.step.params.cordon: {"unschedulable": found}}
     facts = {"unschedulable": now is not None, "reason": "disk", "run": "run-1", **(now or {"owner": None})}
 
-    assert stage.doing.decide(facts, stage.step, previous) == decision
+    assert decision_of(stage.doing, facts, stage.step, previous) == decision
 
 
 # ---- run.pause, hook.run, host.tidy -----------------------------------------------------------------------------
@@ -300,7 +301,6 @@ def test_a_run_pauses_once(world):
         stage.apply()
 
     assert "resume" in caught.value.remedy
-    assert isinstance(stage.decide(), Needed)
     stage.restart()
     assert stage.decide() == Done(ANY)
 

@@ -392,7 +392,7 @@ def test_baseline_does_not_look_up_why_pods_are_unready(world):
 
     facts = stage.doing.probe(reader, stage.step)
 
-    assert facts["owners"]["ReplicaSet default/web"] == 2
+    assert facts.owners["ReplicaSet default/web"] == 2
     assert not {"warning", "pods_of"} & {what for what, _ in reader.requests}
 
 

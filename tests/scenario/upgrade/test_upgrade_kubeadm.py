@@ -10,6 +10,7 @@ from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import FakePackage
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage, drained, installed, lost, moved, upgraded
+from tests.fakes.steps import decision_of, stored
 
 OLD, TO = "1.36.3", "1.37.2"
 
@@ -178,9 +179,9 @@ def test_other_control_plane_node_is_done_once_its_kubelet_is_new(world):
 def test_outcome_of_the_last_attempt_is_reported(world, state, rc, text):
     upgraded(world, "cp-1")
     stage = Stage(world, "kubeadm.upgrade", "cp-1")
-    now = {**stage.facts(), "trace": state, "rc": rc}
+    now = {**stored(stage.facts()), "trace": state, "rc": rc}
 
-    assert stage.doing.decide(now, stage.step, {}) == Needed(Mentions("v1.37.2", text))
+    assert decision_of(stage.doing, now, stage.step, {}) == Needed(Mentions("v1.37.2", text))
 
 
 @pytest.mark.parametrize(("for_s", "waited_s"), [(30.0, 30.0), (9999.0, 120.0)])

@@ -6,6 +6,7 @@ from orchestrator.commands.etcd import plan as planner
 from orchestrator.commands.etcd.steps import Compact, Defragment, DisarmAlarms
 from orchestrator.engine.plan import Blocked, Done, Needed
 from tests.fakes import steps
+from tests.fakes.steps import decision_of
 
 MB = 1_000_000
 
@@ -30,41 +31,41 @@ def sizes(size_mb, in_use_mb, *, troubles=(), at=None):
     ],
 )
 def test_a_member_is_defragmented_only_where_much_is_unused(size_mb, in_use_mb, needed):
-    decision = Defragment().decide(sizes(size_mb, in_use_mb), step(), {})
+    decision = decision_of(Defragment(), sizes(size_mb, in_use_mb), step(), {})
 
     assert isinstance(decision, Needed if needed else Done)
 
 
 def test_a_member_is_not_touched_while_another_is_unhealthy():
-    decision = Defragment().decide(sizes(100, 10, troubles=["cp-2 does not answer"]), step(), {})
+    decision = decision_of(Defragment(), sizes(100, 10, troubles=["cp-2 does not answer"]), step(), {})
 
     assert isinstance(decision, Blocked)
     assert "cp-2" in decision.why
 
 
 def test_health_is_not_required_if_there_is_nothing_to_do():
-    assert isinstance(Defragment().decide(sizes(100, 99, troubles=["cp-2 does not answer"]), step(), {}), Done)
+    assert isinstance(decision_of(Defragment(), sizes(100, 99, troubles=["cp-2 does not answer"]), step(), {}), Done)
 
 
 def test_unresponsive_member_blocks_defragmentation():
     facts = {**sizes(0, 0), "size": None, "in_use": None}
 
-    assert isinstance(Defragment().decide(facts, step(), {}), Blocked)
+    assert isinstance(decision_of(Defragment(), facts, step(), {}), Blocked)
 
 
 def test_forced_defragmentation_runs_once_per_run():
     always = step(always=True)
     before, after = sizes(11, 11, at=None), sizes(1, 1, at=1_795_000_000.0)
 
-    assert isinstance(Defragment().decide(before, always, {}), Needed)
-    assert isinstance(Defragment().decide(before, always, {always.id: before}), Needed)
-    assert isinstance(Defragment().decide(after, always, {always.id: before}), Done)
-    assert isinstance(Defragment().decide(after, always, {always.id: after}), Needed)  # done before this run
+    assert isinstance(decision_of(Defragment(), before, always, {}), Needed)
+    assert isinstance(decision_of(Defragment(), before, always, {always.id: before}), Needed)
+    assert isinstance(decision_of(Defragment(), after, always, {always.id: before}), Done)
+    assert isinstance(decision_of(Defragment(), after, always, {always.id: after}), Needed)  # done before this run
 
 
 @pytest.mark.parametrize(("compacted", "kind"), [(99, Needed), (100, Done), (101, Done), (None, Blocked)])
 def test_revisions_are_compacted_up_to_the_one_that_was_planned(compacted, kind):
-    assert isinstance(Compact().decide({"compacted": compacted}, step("etcd.compact", revision=100), {}), kind)
+    assert isinstance(decision_of(Compact(), {"compacted": compacted}, step("etcd.compact", revision=100), {}), kind)
 
 
 ALARM = "NOSPACE on member 8e9e05c52164694d"
@@ -75,7 +76,9 @@ ALARM = "NOSPACE on member 8e9e05c52164694d"
     [([], 0.1, Done), ([], 2.0, Done), ([ALARM], 0.5, Needed), ([ALARM], 0.96, Blocked), ([ALARM], 1.8, Blocked)],
 )
 def test_an_alarm_is_cleared_only_where_it_would_not_come_back_at_once(alarms, share, kind):
-    decision = DisarmAlarms().decide({"alarms": alarms, "share": share}, step("etcd.disarm", after="1/cp-2/x"), {})
+    decision = decision_of(
+        DisarmAlarms(), {"alarms": alarms, "share": share}, step("etcd.disarm", after="1/cp-2/x"), {}
+    )
 
     assert isinstance(decision, kind)
     if kind is Blocked:

@@ -18,6 +18,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.storage.records import RecordedHost
 from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.restores import restore_plan
+from tests.fakes.steps import decision_of, stored
 
 HOLD = "/etc/systemd/system/etcd.service.d/orchestrator-hold-restore-1.conf"
 FLAGS = " name=etcd1\n initial-cluster=etcd1=https://a:2380,etcd2=https://b:2380\n"
@@ -140,7 +141,7 @@ def test_undo_also_stops_api_servers_on_hosts_without_old_data():
 
 def test_undo_does_not_mistake_held_units_for_held_packages():
     plan = restore_plan(APART)
-    facts = parse_static_pods(sections("@@held etcd\n"))
+    facts = stored(parse_static_pods(sections("@@held etcd\n")))
     previous = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
 
     assert plan_undo("run-1", plan, previous) == restores.undo("run-1", plan, previous)
@@ -189,14 +190,14 @@ def test_service_joins_with_a_temporary_drop_in_while_api_servers_keep_running()
 def test_drop_in_must_list_the_current_members(facts, decision):
     now = {"speaker": "a", "new": "c1", "cluster": "all", "joins": ""} | facts
 
-    assert isinstance(steps.JoinByUnit().decide(now, step_of("member.join"), {"begun": {}}), decision)
+    assert isinstance(decision_of(steps.JoinByUnit(), now, step_of("member.join"), {"begun": {}}), decision)
 
 
 def test_a_service_that_does_not_respond_is_reported_with_its_journal():
     now = {"speaker": "a", "new": "c1", "votes": False, "behind": None}
     step = step_of("member.promote")
 
-    assert "journalctl -u etcd.service" in steps.PromoteLearner().decide(now, step, {"begun": {}}).why
+    assert "journalctl -u etcd.service" in decision_of(steps.PromoteLearner(), now, step, {"begun": {}}).why
 
 
 def test_promoting_a_learner_removes_an_earlier_runs_drop_in():

@@ -5,11 +5,11 @@ import math
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from pysequoia import Tsk
 
 from orchestrator.cluster.facts.openpgp import keyring, parse_keys
 from orchestrator.cluster.facts.packages import parse_available
-from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
-from tests.fakes.openpgp import Signer, packet, section
+from tests.fakes.openpgp import CREATED, Signer, packet, section
 
 OURS, OTHER = Signer("Kubernetes"), Signer("Another")
 ENDS = 1_800_000_000
@@ -33,51 +33,38 @@ def test_keyring_yields_keys_and_expiries_in_each_format():
             (OURS.fingerprint, ENDS),
             (OTHER.fingerprint, math.inf),
         ]
-        assert keyring(keys, armored=False) == binary
+        assert parse_keys(keyring(keys, armored=False)) == parse_keys(binary)
 
 
-@pytest.mark.parametrize("heading", [b"\xb4\xc8", b"\xb5\x00\xc8", b"\xcd\xc0\x08"])
-def test_a_packet_has_its_length_in_any_form(heading):
-    content = OURS.key(ENDS) + heading + b"x" * 200
-
-    assert only(content).packets == content
-
-
-def test_subkeys_stay_and_the_notes_of_another_gpg_do_not():
-    subkey = packet(14, OTHER.body) + packet(2, b"\x04 its binding")
-
-    assert only(OURS.key(ENDS) + packet(12, b"\x00\x03") + subkey).packets == OURS.key(ENDS) + subkey
-
-
-@pytest.mark.parametrize(
-    "content", [b"", b"<html>403</html>", OURS.key()[:-1], packet(13, b"no key"), OURS.key() + packet(5, b"secret")]
-)
+@pytest.mark.parametrize("content", [b"", b"<html>403</html>", packet(13, b"no key")])
 def test_anything_else_has_no_keys(content):
     assert parse_keys(content) == ()
 
 
-def test_a_key_without_its_own_signature_is_not_genuine():
+def test_secret_key_is_never_passed_on():
+    secret = Tsk.generate("published by mistake")
+
+    assert only(bytes(secret)).packets == bytes(secret.extract_certificate())
+
+
+def test_key_without_a_self_signature_is_not_valid():
     bare = only(packet(6, OURS.body))
 
-    assert (bare.expires, is_genuine(bare)) == (math.inf, False)
+    assert (bare.expires, bare.is_valid) == (math.inf, False)
 
 
-def test_unsigned_expiry_is_not_genuine():
-    lifetime = only(OURS.key(ENDS)).newest.lifetime_s
-    forged = only(OURS.key(ENDS).replace(lifetime.to_bytes(4), (lifetime + 1000).to_bytes(4)))
+def test_forged_expiry_is_not_valid():
+    lifetime_s = ENDS - CREATED
+    forged = only(OURS.key(ENDS).replace(lifetime_s.to_bytes(4), (lifetime_s + 1000).to_bytes(4)))
 
-    assert (forged.fingerprint, forged.expires) == (OURS.fingerprint, ENDS + 1000)
-    assert (is_genuine(only(OURS.key(ENDS))), is_genuine(forged)) == (True, False)
+    assert (forged.fingerprint, forged.is_valid) == (OURS.fingerprint, False)
+    assert not forged.extends(only(OURS.key(ENDS)))
 
 
-def test_a_revoked_key_is_not_genuine_and_vouches_for_nothing():
-    revoked, successor = only(OURS.key(revoked=True)), only(OTHER.key(signed_by=[OURS]))
+def test_revocation_survives_a_merge_with_a_later_copy():
+    revoked, later = only(OURS.key(ENDS - 1, revoked=True)), only(OURS.key(ENDS, signed=CREATED + 9))
 
-    assert (is_genuine(revoked), has_signed(revoked, successor)) == (False, False)
-    assert (has_signed(only(OURS.key(ENDS)), successor), has_signed(only(OURS.key()), only(OTHER.key()))) == (
-        True,
-        False,
-    )
+    assert (revoked.is_valid, later.is_valid, later.merged(revoked).is_valid) == (False, True, False)
 
 
 @pytest.mark.parametrize(
@@ -86,11 +73,11 @@ def test_a_revoked_key_is_not_genuine_and_vouches_for_nothing():
         (OURS.key(ENDS - 1), True),
         (OURS.key(ENDS), False),
         (OURS.key(ENDS - 1, revoked=True), False),
-        (OURS.key(ENDS - 1, signed=ENDS - 100), False),
+        (OURS.key(ENDS - 1, signed=CREATED + 99), False),
     ],
 )
 def test_later_expiry_does_not_override_a_newer_signature(copy, extended):
-    assert only(OURS.key(ENDS)).extends(only(copy)) == extended
+    assert only(OURS.key(ENDS, signed=CREATED + 9)).extends(only(copy)) == extended
 
 
 @given(st.integers(0, len(OURS.key(ENDS)) - 1), st.integers(1, 255))
@@ -98,7 +85,7 @@ def test_damaged_key_never_raises_or_extends_the_expiry(at, change):
     content = bytearray(OURS.key(ENDS))
     content[at] ^= change
 
-    assert {(key.fingerprint, key.expires) for key in parse_keys(bytes(content)) if is_genuine(key)} <= {
+    assert {(key.fingerprint, key.expires) for key in parse_keys(bytes(content)) if key.is_valid} <= {
         (OURS.fingerprint, ENDS)
     }
 

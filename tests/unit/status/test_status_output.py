@@ -10,10 +10,9 @@ import pytest
 
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.commands.doctor import checks
-from orchestrator.commands.doctor.checks import CheckResult, Level, worst
+from orchestrator.commands.doctor.checks import worst
 from orchestrator.commands.doctor.output import doctor, doctor_report
 from orchestrator.commands.status import output as tables
-from orchestrator.commands.status import schema
 from orchestrator.commands.status.overview import NewestBackup, StatusReport, overview
 from orchestrator.commands.unmanaged import output
 from orchestrator.commands.unmanaged.output import unmanaged_pods
@@ -32,6 +31,7 @@ from orchestrator.kube.model import (
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
 from orchestrator.maintenance.eviction.unmanaged import UnmanagedResult, unmanaged
+from orchestrator.maintenance.findings import Severity
 from orchestrator.output import bodies
 from orchestrator.output.text import WIDTH, columns, count, folded, limited
 from orchestrator.text import names
@@ -305,11 +305,11 @@ def test_every_document_can_be_read_by_its_shape_after_a_trip_through_json():
     documents = [
         tables.cluster_status(full_status()),
         unmanaged_pods(pods),
-        doctor_report([CheckResult("python", Level.OK, "3.11")]),
+        doctor_report([checks.passed("python", "3.11")]),
     ]
 
     for document in documents:
-        again = msgspec.json.decode(msgspec.json.encode(document), type=getattr(schema, document.kind))
+        again = msgspec.json.decode(msgspec.json.encode(document), type=type(document))
         assert again == document
 
 
@@ -331,11 +331,11 @@ def test_a_body_has_no_api_version_or_kind():
 
 
 def test_the_worst_finding_counts():
-    ok, bad = CheckResult("a", Level.OK, "x"), CheckResult("b", Level.FAILED, "y", "z")
+    ok, bad = checks.passed("a", "x"), checks.failed("b", "y", "z")
 
-    assert worst([]) is Level.OK
-    assert worst([ok, bad, ok]) is Level.FAILED
-    assert worst([ok, CheckResult("c", Level.WARNING, "")]) is Level.WARNING
+    assert worst([]) is Severity.NOTE
+    assert worst([ok, bad, ok]) is Severity.ERROR
+    assert worst([ok, checks.warning("c", "")]) is Severity.WARNING
 
 
 # ---- unmanaged and doctor -------------------------------------------------------------------------------------
@@ -414,7 +414,7 @@ def test_verbose_doctor_has_a_row_for_each_command():
 def test_long_lines_are_wrapped_and_indented():
     remedy = "word " * 40
 
-    lines = doctor([CheckResult("clock", Level.WARNING, "x", remedy.strip())]).splitlines()
+    lines = doctor([checks.warning("clock", "x", remedy.strip())]).splitlines()
 
     assert all(len(line) <= WIDTH for line in lines)
     assert all(line.startswith(" " * 9) for line in lines[1:3])

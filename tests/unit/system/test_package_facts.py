@@ -6,6 +6,7 @@ from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
 from orchestrator.maintenance.system.facts import (
     HostUpdates,
     Update,
+    UpdateFacts,
     UpdateSelection,
     ask_for,
     explain,
@@ -201,13 +202,13 @@ def test_what_is_half_installed_or_older_is_missing():
 """
     updates = ("lib=2", "half=2", "old=2", "new=2")
 
-    assert parse_installed_updates(answer, updates) == {
-        "missing": ["half", "old", "new"],
-        "held": ["lib"],
-        "auto": ["lib", "new"],
-        "services": ["ssh.service"],
-        "versions": ["lib=2", "half=2", "old=1"],
-    }
+    assert parse_installed_updates(answer, updates) == UpdateFacts(
+        missing=["half", "old", "new"],
+        held=["lib"],
+        auto=["lib", "new"],
+        services=["ssh.service"],
+        versions=["lib=2", "half=2", "old=1"],
+    )
     assert parse_installed_updates(answer.replace("@@auto", "@@x"), updates)["auto"] == []
 
 

@@ -5,7 +5,7 @@ import pytest
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
 from orchestrator.maintenance.packages.hold_steps import HoldPackages, hold_again
 from orchestrator.maintenance.system.package_steps import STILL_INSTALLING, InstallUpdates, UpdateMachine
-from tests.fakes.steps import step
+from tests.fakes.steps import decision_of, step
 
 NOTHING = {"missing": [], "held": [], "auto": [], "services": [], "trace": "absent"}
 
@@ -24,7 +24,7 @@ NOTHING = {"missing": [], "held": [], "auto": [], "services": [], "trace": "abse
 def test_updates_are_installed_when_versions_and_marks_are_right(facts, before, kind, word):
     install = step("system.install", updates=("curl=8",))
 
-    decision = InstallUpdates().decide({**NOTHING, **facts}, install, {install.id: {**NOTHING, **before}})
+    decision = decision_of(InstallUpdates(), {**NOTHING, **facts}, install, {install.id: {**NOTHING, **before}})
 
     assert isinstance(decision, kind)
     assert word in decision.why
@@ -33,7 +33,7 @@ def test_updates_are_installed_when_versions_and_marks_are_right(facts, before, 
 def test_outdated_services_are_not_listed_if_a_reboot_follows():
     install = step("system.install", updates=("curl=8", "libc6=3"))
 
-    decision = InstallUpdates().decide({**NOTHING, "services": ["ssh"]}, install, {})
+    decision = decision_of(InstallUpdates(), {**NOTHING, "services": ["ssh"]}, install, {})
 
     assert isinstance(decision, Done)
     assert "ssh" not in decision.why
@@ -45,7 +45,7 @@ def test_outdated_services_are_not_listed_if_a_reboot_follows():
 def test_a_new_machine_is_up_to_date_without_updates(updates, trace, kind):
     update = step("system.update", packages=("all",))
 
-    assert isinstance(UpdateMachine().decide({"updates": updates, "trace": trace}, update, {}), kind)
+    assert isinstance(decision_of(UpdateMachine(), {"updates": updates, "trace": trace}, update, {}), kind)
 
 
 def test_undo_restores_the_holds_of_a_machine_that_has_not_joined():

@@ -21,6 +21,7 @@ from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.packages.files.facts import ProgramFile
 from tests.fakes.services import members, placed, section
+from tests.fakes.steps import decision_of
 from tests.fakes.world import FLAGS
 
 NEW, ETCD = parse("1.34.3"), parse("3.6.5")
@@ -293,7 +294,7 @@ def test_hint_for_a_rejected_flag_restarts_only_a_service_that_a_script_starts(d
 def decision(component, **now):
     step = next(s for s in made(layout()).steps_of(SwitchService.Params) if s.params.component == component)
     usual = {"running": "v1.33.4", "switched": False, "trace": "absent", "servers": {"a": "v1.34.3"}}
-    return SwitchService(None).decide(usual | now, step, {})
+    return decision_of(SwitchService(None), usual | now, step, {})
 
 
 def test_nothing_gets_newer_than_an_api_server_which_may_be_one_minor_version_ahead_of_others():

@@ -13,17 +13,12 @@ from dataclasses import dataclass
 from orchestrator import suggest
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.workloads import Application, Owners, applications
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.text import names
 
 
-@dataclass(frozen=True, slots=True)
-class RestoreFinding:
-    """Something that an operator has to check."""
-
-    check: str
-    text: str  # what is wrong, with names
-    remedy: str  # what to do, or what happens automatically
-    passes: bool = False  # the problem may resolve itself within a minute
+def _problem(check: str, text: str, remedy: str, *, temporary: bool = False) -> Finding:
+    return Finding(check, Severity.WARNING, CLUSTER, text, remedy, temporary=temporary)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,21 +42,21 @@ class RestoredCluster:
         return frozenset(node.name for node in self.nodes)
 
 
-def findings(world: RestoredCluster) -> tuple[RestoreFinding, ...]:
+def findings(world: RestoredCluster) -> tuple[Finding, ...]:
     """Return what is wrong, nodes first."""
     return (*_nodes(world), *_volumes(world), *_pods(world))
 
 
-def _nodes(world: RestoredCluster) -> Iterator[RestoreFinding]:
+def _nodes(world: RestoredCluster) -> Iterator[Finding]:
     if world.still:
-        yield RestoreFinding(
+        yield _problem(
             "NoLeader",
             f"no leader elected yet: {names(world.still)}",
             "the restored Lease still belongs to the old leader, and will expire",
-            passes=True,
+            temporary=True,
         )
     for name in (n for n in world.dead if n in world.known):
-        yield RestoreFinding(
+        yield _problem(
             "NodeDead",
             f"{name} was skipped as permanently gone, but its Node object still exists",
             f"delete it with `{suggest.kubectl('delete node', name)}`. Before the machine joins again, run `kubeadm "
@@ -75,43 +70,43 @@ def _nodes(world: RestoredCluster) -> Iterator[RestoreFinding]:
             text = f"the kubelet on {node.name} has sent no heartbeat since the restore"
             delete = f"if the machine is gone: {suggest.kubectl('delete node', node.name)}"
             if back:
-                yield RestoreFinding("NodeBack", f"{text}; the node had been deleted", delete, passes=True)
+                yield _problem("NodeBack", f"{text}; the node had been deleted", delete, temporary=True)
             else:
-                yield RestoreFinding("NodeSilent", text, f"check the machine and its kubelet; {delete}", passes=True)
+                yield _problem("NodeSilent", text, f"check the machine and its kubelet; {delete}", temporary=True)
         elif not node.ready:
             why = f" ({node.ready_reason})" if node.ready_reason else ""
             remedy = str(suggest.kubectl("describe node", node.name))
-            yield RestoreFinding("NodeNotReady", f"{node.name} is not Ready{why}", remedy, passes=True)
+            yield _problem("NodeNotReady", f"{node.name} is not Ready{why}", remedy, temporary=True)
     for name in (n for n in world.nodes_lost if n not in world.known):
         # Source: kubelet, `registerWithAPIServer`: a kubelet registers its node only when it starts.
-        yield RestoreFinding(
+        yield _problem(
             "NodeUnknown",
             f"{name} joined after the snapshot, so the API does not know it, and its pods run unmanaged",
             f"to register it again, run `systemctl restart kubelet` on {name}; otherwise stop its kubelet",
         )
 
 
-def _volumes(world: RestoredCluster) -> Iterator[RestoreFinding]:
+def _volumes(world: RestoredCluster) -> Iterator[Finding]:
     if world.volumes_back:
-        yield RestoreFinding(
+        yield _problem(
             "VolumesBack",
             f"deleted PersistentVolumes came back: {names(world.volumes_back)}",
             "their disks may be gone: check each one before a pod uses it",
         )
     if world.volumes_lost:
-        yield RestoreFinding(
+        yield _problem(
             "VolumesLost",
             f"PersistentVolumes created since the snapshot are gone: {names(world.volumes_lost)}",
             "their disks still exist: import them, or delete them at the storage provider",
         )
 
 
-def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
+def _pods(world: RestoredCluster) -> Iterator[Finding]:
     live, known = [p for p in world.pods if not p.finished], world.known
     strays = [p for p in live if p.node and p.node not in known]
     if strays:
         # Source: kube-controller-manager, `podgc`, gcOrphaned: after 40 s they are deleted.
-        yield RestoreFinding(
+        yield _problem(
             "PodsOfUnknownNodes",
             f"pods are bound to nodes that do not exist: {names([p.key for p in strays])}",
             "the controller manager deletes them within two minutes; their controllers create new ones",
@@ -120,11 +115,11 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
     owners = Owners(world.workloads)
     short = [a for a in applications(live, world.workloads, owners) if a.wanted is not None and a.ready < a.wanted]
     if short:
-        yield RestoreFinding(
+        yield _problem(
             "NotBack",
             f"workloads are missing ready pods: {names([_number(a, quiet) for a in short])}",
             f"they may have been missing before the restore. To see why: {suggest.kubectl('get pods -A')}",
-            passes=any(a.ready + _on(a, quiet) < (a.wanted or 0) for a in short),
+            temporary=any(a.ready + _on(a, quiet) < (a.wanted or 0) for a in short),
         )
     named = {a.identity for a in short}
     # A Job's pods are not ready once they are done.
@@ -138,12 +133,12 @@ def _pods(world: RestoredCluster) -> Iterator[RestoreFinding]:
         and owners.identity(p).kind != "Job"
     ]
     if rest:
-        yield RestoreFinding(
+        yield _problem(
             "PodsNotReady",
             f"pods are not ready: {names([f'{p.key} ({p.waiting_why})' if p.waiting_why else p.key for p in rest])}",
             "their kubelets restart them. To see why: "
             f"{suggest.kubectl('describe pod', rest[0].name, '-n', rest[0].namespace)}",
-            passes=any(p.node not in quiet for p in rest),
+            temporary=any(p.node not in quiet for p in rest),
         )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from orchestrator import suggest
 from orchestrator import text as words
-from orchestrator.commands.etcd.restore.checks import RestoreFinding
+from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.snapshots.diff import RestoreDiff
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
@@ -27,7 +27,7 @@ def report(
     snapshot: str,
     changes: RestoreDiff,
     diff: str,
-    findings: Iterable[RestoreFinding],
+    findings: Iterable[Finding],
     old_data: Iterable[OldDataShape],
 ) -> RestoreReportShape:
     """Build the report of a restore. `diff` is the command that shows every difference; "" if there is none."""

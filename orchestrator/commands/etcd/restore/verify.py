@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.etcd.restore.checks import RestoredCluster, RestoreFinding, findings, renewed_leases
+from orchestrator.commands.etcd.restore.checks import RestoredCluster, findings, renewed_leases
 from orchestrator.commands.etcd.restore.output import report
 from orchestrator.commands.etcd.restore.steps import (
     CompareStates,
@@ -18,6 +18,7 @@ from orchestrator.commands.etcd.restore.steps import (
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import LEADERS
 from orchestrator.maintenance.snapshots import diff
 from orchestrator.output.run_result import OldDataShape, RestoreReportShape
@@ -49,7 +50,7 @@ def forget(app: Connection, plan: Plan) -> None:
 
 def _wait_for_findings(
     app: Connection, run: str, changes: diff.RestoreDiff, dead: tuple[str, ...], say: Callable[[str], None]
-) -> tuple[RestoreFinding, ...]:
+) -> tuple[Finding, ...]:
     """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
     probe = _ClusterProbe(app.read_only, changes, dead)
     clock = app.clock
@@ -60,8 +61,8 @@ def _wait_for_findings(
         except ApiError as err:
             remedy = f"to print this report again: {suggest.orchestrator('resume', run)}"
             text = f"the cluster could not be read: {err}"
-            current = (RestoreFinding("ApiUnread", text, remedy, passes=err.retryable),)
-        passing = [finding.text for finding in current if finding.passes]
+            current = (Finding("ApiUnread", Severity.WARNING, CLUSTER, text, remedy, temporary=err.retryable),)
+        passing = [finding.text for finding in current if finding.temporary]
         if passing:
             stable_since = clock.now()
             if passing[0] != last:

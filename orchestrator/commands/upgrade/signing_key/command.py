@@ -13,7 +13,6 @@ from orchestrator.cluster.facts.openpgp import PgpKey
 from orchestrator.cluster.facts.packages import TRUSTED, AvailablePackages, key_expiries, parse_available
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.offers import NodePackages
-from orchestrator.commands.upgrade.signing_key.signatures import has_signed, is_genuine
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.engine.parallel import run_all
@@ -37,11 +36,6 @@ class KeyRenewal:
     def extends(self) -> bool:
         """Whether this is the known key with a later expiry date."""
         return any(each.fingerprint == self.key.fingerprint for each in self.known)
-
-    @property
-    def vouched(self) -> bool:
-        """Whether this is the known key, or is signed by a known key, even an expired one."""
-        return self.extends or any(has_signed(each, self.key) for each in self.known)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +61,7 @@ class KeyRenewals:
 def parse_fingerprint(text: str) -> str:
     """Parse `--trust-key`, as gpg and this program print a fingerprint."""
     fingerprint = "".join(text.split()).upper().removeprefix("0X")
-    if not re.fullmatch("[0-9A-F]{40}", fingerprint):
+    if not re.fullmatch("[0-9A-F]{40}|[0-9A-F]{64}", fingerprint):
         raise BadUsage(
             f'invalid --trust-key "{text}": expected a full fingerprint of 40 hexadecimal digits',
             remedy="run the command without it to see the new key's fingerprint",
@@ -87,13 +81,12 @@ def find_renewals(
     renewals = {node: own for node, (_, own) in found.items()}
     untrusted: dict[str, list[tuple[str, KeyRenewal]]] = {}
     for node, each in ((node, each) for node, own in renewals.items() for each in own):
-        if not each.vouched and each.key.fingerprint not in trusted:
+        if not each.extends and each.key.fingerprint not in trusted:
             untrusted.setdefault(each.key.fingerprint, []).append((node, each))
     for fingerprint, needing in untrusted.items():
         known = {key.fingerprint: key for _, each in needing for key in each.known}
         lines = [
             f"the package repository of {names([node for node, _ in needing])} has a new signing key",
-            "that is not signed by any known key",
             *(f"  known: {_described(key, now)}" for key in known.values()),
             f"  new:   {_described(needing[0][1].key, now)}",
         ]
@@ -113,8 +106,8 @@ def _renew(
     """Return what a host is offered once it has the keys that it needs, and those keys."""
     keyrings = {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}
     # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
-    genuine = (key for offer in offers.values() for key in offer.published if key.expires > now and is_genuine(key))
-    published = {key.fingerprint: key for key in sorted(genuine, key=lambda key: key.expires)}
+    valid = (key for offer in offers.values() for key in offer.published if key.expires > now and key.is_valid)
+    published = {key.fingerprint: key for key in sorted(valid, key=lambda key: key.expires)}
     candidates = [
         KeyRenewal(path, key, (copy,))
         for path, keys in keyrings.items()
@@ -146,14 +139,18 @@ def _renew(
 def _notes(
     node: str, offers: Mapping[str, AvailablePackages], renewals: Collection[KeyRenewal], now: float
 ) -> Iterator[Finding]:
-    """Report when each copy expires. The preflight warns about those that expire soon and are not renewed."""
+    """Report revoked keys, and when each copy expires. The preflight warns about those that expire soon."""
+    revoked = {key.fingerprint for offer in offers.values() for key in offer.published if key.revoked}
+    for path, keys in {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}.items():
+        for key in (key for key in keys if key.fingerprint in revoked and not key.revoked):
+            text = f"the signing key {key.fingerprint} has been revoked, but apt still trusts it: {path}"
+            yield Finding("RepositoryKey", Severity.WARNING, node, text, "ask the repository's owner for the new key")
     for each in renewals:
         if each.extends:
             before, after = _expiry(each.known[0].expires, now), _expiry(each.key.expires, now)
             text = f"{before}; the upgrade renews it, and then it {after}"
         else:
-            signed = " and is signed by the known key" if each.vouched else ""
-            text = f"is new{signed}; the upgrade adds {_described(each.key, now)}"
+            text = f"is new; the upgrade adds {_described(each.key, now)}"
         yield Finding("RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {each.path}", "")
     for path, at in {path: at for offer in offers.values() for path, at in offer.keys.items()}.items():
         if not 0 < at - now < CERTIFICATE_EXPIRY_WARNING_S and path not in {each.path for each in renewals}:

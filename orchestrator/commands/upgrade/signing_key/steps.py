@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import base64
+from functools import reduce
 
 from orchestrator.cluster.commands import run_command
-from orchestrator.cluster.facts.openpgp import PgpKey, is_armored, keyring, parse_keys
+from orchestrator.cluster.facts.openpgp import PgpKey, can_read_keys, is_armored, keyring, parse_keys
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
@@ -19,6 +20,7 @@ from orchestrator.engine.plan import (
     StepFacts,
     StepParams,
 )
+from orchestrator.errors import Refused
 from orchestrator.shell import invocation, script
 
 READ_KEYS = define("keys", script(__file__, "read_keys.sh"), 60.0)
@@ -47,6 +49,8 @@ class RenewSigningKey(Converge):
         renewed: bool  # the keyring has the key with its new expiry date
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        if not can_read_keys():
+            raise Refused("signing keys cannot be read: pysequoia is not installed", remedy="resume with Python 3.14")
         parts, key = sections(reader.ask(step.node, READ_KEYS, step.params.path)), step.params.parsed
         content = base64.b64decode(parts.text("key"))
         keys = parse_keys(content)
@@ -64,7 +68,9 @@ class RenewSigningKey(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         path, key = step.params.path, step.params.parsed
         content = base64.b64decode(sections(writer.ask(step.node, READ_KEYS, path)).text("key"))
-        others = [each for each in parse_keys(content) if each.fingerprint != key.fingerprint]
+        keys = parse_keys(content)
+        others = [each for each in keys if each.fingerprint != key.fingerprint]
+        key = reduce(PgpKey.merged, (each for each in keys if each not in others), key)
         # Source: apt-secure(8): the name of a file with ASCII armor ends with `.asc`.
         renewed = keyring([*others, key], armored=is_armored(content) or path.endswith(".asc"))
         run.guard()

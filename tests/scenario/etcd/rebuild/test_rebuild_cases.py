@@ -24,7 +24,7 @@ from orchestrator.commands.etcd.rebuild.steps import (
     WaitForNodes,
 )
 from orchestrator.commands.etcd.restore.command import clear
-from orchestrator.engine.actions import StepContext
+from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
 from orchestrator.maintenance.backups.repository import Repository
@@ -292,7 +292,7 @@ class Work:
             "rebuild.data": RestoreMemberData(),
             "rebuild.kubelet": StartKubelet(),
             "rebuild.finish": FinishRebuild(),
-            "rebuild.nodes": WaitForNodes(clock), "rebuild.undo": UndoRebuild(),
+            "rebuild.nodes": WaitForNodes(Tools(clock)), "rebuild.undo": UndoRebuild(),
         }  # fmt: skip
 
     def step(self, action, node="cp-2"):

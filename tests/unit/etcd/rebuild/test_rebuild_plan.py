@@ -13,8 +13,10 @@ from orchestrator.commands.etcd.rebuild.steps import (
     WaitForNodes,
 )
 from orchestrator.commands.etcd.restore.plan import initial_cluster
+from orchestrator.engine.actions import Tools
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from tests.fakes.steps import decision_of
 from tests.fakes.time import FakeClock
 
 ALL = ["cp-1", "cp-2"]
@@ -129,7 +131,7 @@ BEGUN = {"0/cp-1/rebuild.bring": {}}
     ],
 )
 def test_upload_needs_a_fresh_machine_or_one_that_this_plan_claimed(plan, now, kind):
-    assert isinstance(BringFiles().decide(now, step(plan, "rebuild.bring"), {}), kind)
+    assert isinstance(decision_of(BringFiles(), now, step(plan, "rebuild.bring"), {}), kind)
 
 
 @pytest.mark.parametrize(
@@ -148,14 +150,14 @@ def test_upload_needs_a_fresh_machine_or_one_that_this_plan_claimed(plan, now, k
     ],
 )
 def test_steps_decide_by_the_state_of_the_machine(plan, action, doing, now, kind):
-    assert isinstance(doing.decide(now, step(plan, action), BEGUN), kind)
+    assert isinstance(decision_of(doing, now, step(plan, action), BEGUN), kind)
 
 
 def test_undo_skips_a_machine_that_the_plan_did_not_touch(plan):
     back = step(rebuild.undo("run-1", plan, past_until(plan, 2)), "rebuild.undo")
 
-    assert isinstance(UndoRebuild().decide(facts(), back, BEGUN), Done)
-    assert "/var/lib/etcd.rebuilt-" in UndoRebuild().decide(facts(own=True), back, BEGUN).why
+    assert isinstance(decision_of(UndoRebuild(), facts(), back, BEGUN), Done)
+    assert "/var/lib/etcd.rebuilt-" in decision_of(UndoRebuild(), facts(own=True), back, BEGUN).why
 
 
 @pytest.mark.parametrize(
@@ -166,14 +168,14 @@ def test_undo_skips_a_machine_that_the_plan_did_not_touch(plan):
     ],
 )
 def test_kubelets_are_waited_for(plan, now, why):
-    nodes_ = WaitForNodes(FakeClock())
+    nodes_ = WaitForNodes(Tools(FakeClock()))
 
-    decision = nodes_.decide(now, step(plan, "rebuild.nodes"), BEGUN)
+    decision = decision_of(nodes_, now, step(plan, "rebuild.nodes"), BEGUN)
     assert (type(decision), decision.again, why in decision.why) == (Needed, True, True)
-    assert isinstance(nodes_.decide(now, step(plan, "rebuild.nodes"), {}), Needed)
+    assert isinstance(decision_of(nodes_, now, step(plan, "rebuild.nodes"), {}), Needed)
 
 
 def test_wait_is_done_when_all_kubelets_send_heartbeats(plan):
     now = {"wrong": [], "silent": [], "heard": 3}
 
-    assert isinstance(WaitForNodes(FakeClock()).decide(now, step(plan, "rebuild.nodes"), BEGUN), Done)
+    assert isinstance(decision_of(WaitForNodes(Tools(FakeClock())), now, step(plan, "rebuild.nodes"), BEGUN), Done)

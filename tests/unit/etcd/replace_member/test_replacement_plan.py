@@ -8,6 +8,7 @@ from orchestrator.commands.etcd.replace_member import steps as actions
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd.member_changes import MemberParams
+from tests.fakes.steps import decision_of
 
 MEMBER = MemberParams(
     plan="replace-1", member="cp-3", peers=("https://198.18.0.3:2380",), data="/var/lib/etcd",
@@ -159,13 +160,13 @@ STOPPED = {"manifests": ["kube-apiserver"], "aside": ["etcd"], "processes": []}
     ],
 )
 def test_stopped_means_no_manifest_and_no_process(plan, now, kind):
-    assert isinstance(actions.StopMember().decide(now, step(plan, "member.stop", "etcd"), BEGUN), kind)
+    assert isinstance(decision_of(actions.StopMember(), now, step(plan, "member.stop", "etcd"), BEGUN), kind)
 
 
 def test_stopping_other_static_pods_ignores_etcd(plan):
     now = host(manifests=["etcd"], processes=["etcd"])
 
-    assert isinstance(actions.StopMember().decide(now, step(plan, "member.stop", "kube-apiserver"), BEGUN), Done)
+    assert isinstance(decision_of(actions.StopMember(), now, step(plan, "member.stop", "kube-apiserver"), BEGUN), Done)
 
 
 @pytest.mark.parametrize(
@@ -181,7 +182,7 @@ def test_stopping_other_static_pods_ignores_etcd(plan):
 )
 def test_data_is_aside_once_an_empty_directory_is_in_its_place(plan, now, kind):
     aside = step(plan, "member.aside")
-    decision = actions.SetDataAside().decide(now, aside, BEGUN)
+    decision = decision_of(actions.SetDataAside(), now, aside, BEGUN)
 
     assert isinstance(decision, kind)
     if kind is Blocked:
@@ -190,7 +191,7 @@ def test_data_is_aside_once_an_empty_directory_is_in_its_place(plan, now, kind):
 
 def test_preview_shows_that_the_data_will_be_moved_aside(plan):
     assert isinstance(
-        actions.SetDataAside().decide(host(member=False, processes=[]), step(plan, "member.aside"), {}), Needed
+        decision_of(actions.SetDataAside(), host(member=False, processes=[]), step(plan, "member.aside"), {}), Needed
     )
 
 
@@ -206,13 +207,13 @@ def test_preview_shows_that_the_data_will_be_moved_aside(plan):
     ],
 )
 def test_member_is_removed_only_while_it_is_stopped_and_the_others_are_healthy(plan, now, kind):
-    assert isinstance(actions.RemoveMember().decide(now, step(plan, "member.remove"), BEGUN), kind)
+    assert isinstance(decision_of(actions.RemoveMember(), now, step(plan, "member.remove"), BEGUN), kind)
 
 
 def test_member_that_was_already_removed_needs_no_removal(plan):
     made = replaced(old=())
 
-    decision = actions.RemoveMember().decide(listed(old=[], runs=True), step(made, "member.remove"), BEGUN)
+    decision = decision_of(actions.RemoveMember(), listed(old=[], runs=True), step(made, "member.remove"), BEGUN)
 
     assert isinstance(decision, Done)
 
@@ -227,7 +228,7 @@ def test_member_that_was_already_removed_needs_no_removal(plan):
     ],
 )
 def test_learner_is_added_once_and_only_after_the_old_member_is_gone(plan, now, kind):
-    assert isinstance(actions.AddLearner().decide(now, step(plan, "member.add"), BEGUN), kind)
+    assert isinstance(decision_of(actions.AddLearner(), now, step(plan, "member.add"), BEGUN), kind)
 
 
 @pytest.mark.parametrize(
@@ -243,7 +244,7 @@ def test_learner_is_added_once_and_only_after_the_old_member_is_gone(plan, now, 
     ],
 )
 def test_manifest_is_updated_outside_the_kubelets_directory_once_the_member_is_listed(plan, now, kind):
-    assert isinstance(actions.UpdateManifest().decide(now, step(plan, "member.manifest"), BEGUN), kind)
+    assert isinstance(decision_of(actions.UpdateManifest(), now, step(plan, "member.manifest"), BEGUN), kind)
 
 
 @pytest.mark.parametrize(
@@ -257,16 +258,18 @@ def test_manifest_is_updated_outside_the_kubelets_directory_once_the_member_is_l
 )
 def test_a_new_member_starts_on_an_empty_directory(plan, now, kind):
     start = step(plan, "member.start", "etcd")
-    decision = actions.StartMember().decide(now, start, BEGUN)
+    decision = decision_of(actions.StartMember(), now, start, BEGUN)
 
     assert isinstance(decision, kind)
-    assert isinstance(actions.StartMember().decide(now, start, {}), Needed)  # what will be done
+    assert isinstance(decision_of(actions.StartMember(), now, start, {}), Needed)  # what will be done
 
 
 def test_api_server_starts_regardless_of_etcds_data(plan):
     now = host(manifests=["etcd"], aside=["kube-apiserver"])
 
-    assert isinstance(actions.StartMember().decide(now, step(plan, "member.start", "kube-apiserver"), BEGUN), Needed)
+    assert isinstance(
+        decision_of(actions.StartMember(), now, step(plan, "member.start", "kube-apiserver"), BEGUN), Needed
+    )
 
 
 @pytest.mark.parametrize(
@@ -281,14 +284,14 @@ def test_api_server_starts_regardless_of_etcds_data(plan):
     ],
 )
 def test_learner_is_promoted_once_it_responds_and_is_in_sync(plan, now, says):
-    decision = actions.PromoteLearner().decide(now, step(plan, "member.promote"), BEGUN)
+    decision = decision_of(actions.PromoteLearner(), now, step(plan, "member.promote"), BEGUN)
 
     assert says in decision.why
     assert isinstance(decision, Done) is now["votes"]
 
 
 def test_preview_shows_the_promotion_as_needed(plan):
-    assert isinstance(actions.PromoteLearner().decide(listed(), step(plan, "member.promote"), {}), Needed)
+    assert isinstance(decision_of(actions.PromoteLearner(), listed(), step(plan, "member.promote"), {}), Needed)
 
 
 @pytest.mark.parametrize(
@@ -302,7 +305,7 @@ def test_preview_shows_the_promotion_as_needed(plan):
 )
 def test_old_member_restarts_only_while_it_is_still_listed(plan, now, says):
     first = step(planner.undo("run-1", plan, past_until(plan, 5)), "member.listed")
-    decision = actions.RequireListedMember().decide(now, first, {})
+    decision = decision_of(actions.RequireListedMember(), now, first, {})
 
     assert isinstance(decision, Blocked if says else Done)
     if says:
@@ -317,15 +320,15 @@ def test_old_member_restarts_only_while_it_is_still_listed(plan, now, says):
 def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
     back = step(planner.undo("run-1", plan, past_until(plan, 5)), "member.back")
 
-    assert isinstance(actions.PutMemberDataBack().decide(now, back, {}), kind)
+    assert isinstance(decision_of(actions.PutMemberDataBack(), now, back, {}), kind)
 
 
 @pytest.mark.parametrize(("aside", "kind"), [(["etcd"], Needed), (["kube-proxy"], Done), ([], Done)])
 def test_undo_puts_manifests_back_without_waiting_for_the_pods(plan, aside, kind):
     back = step(planner.undo("run-1", plan, past_until(plan, 5)), "member.return")
 
-    assert isinstance(actions.ReturnStaticPods().decide(host(aside=aside, processes=[]), back, {}), kind)
-    assert isinstance(actions.ReturnStaticPods().decide(host(aside=aside, halted=True), back, {}), Needed)
+    assert isinstance(decision_of(actions.ReturnStaticPods(), host(aside=aside, processes=[]), back, {}), kind)
+    assert isinstance(decision_of(actions.ReturnStaticPods(), host(aside=aside, halted=True), back, {}), Needed)
 
 
 @pytest.mark.parametrize(
@@ -333,5 +336,5 @@ def test_undo_puts_manifests_back_without_waiting_for_the_pods(plan, aside, kind
 )
 def test_old_data_is_deleted_only_while_etcd_is_running(plan, now, kind):
     assert isinstance(
-        actions.ForgetMemberData().decide(now, step(planner.confirm("r", plan), "member.forget"), {}), kind
+        decision_of(actions.ForgetMemberData(), now, step(planner.confirm("r", plan), "member.forget"), {}), kind
     )

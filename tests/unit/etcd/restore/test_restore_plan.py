@@ -27,6 +27,7 @@ from orchestrator.maintenance.components.static_pod_steps import ControlPlane, S
 from orchestrator.maintenance.etcd.hosts import MovedManifest
 from tests.fakes import steps
 from tests.fakes.restores import restore_plan
+from tests.fakes.steps import decision_of
 from tests.fakes.time import FakeClock
 
 PLANES = [
@@ -250,8 +251,8 @@ def test_old_data_that_was_unresponsive_is_put_back_unchanged():
 def test_the_old_database_is_fetched_and_raised_once(plan, now, fetch, raised):
     back = restore.undo("run-1", plan, past_until(plan, 6))
 
-    assert isinstance(FetchOldData().decide(now, step(back, "restore.fetch"), BEGUN), fetch)
-    assert isinstance(RaiseRevision().decide(now, step(back, "restore.raise"), BEGUN), raised)
+    assert isinstance(decision_of(FetchOldData(), now, step(back, "restore.fetch"), BEGUN), fetch)
+    assert isinstance(decision_of(RaiseRevision(), now, step(back, "restore.raise"), BEGUN), raised)
 
 
 @pytest.mark.parametrize(
@@ -266,7 +267,7 @@ def test_the_old_database_is_fetched_and_raised_once(plan, now, fetch, raised):
 def test_undo_needs_the_old_data(plan, now, kind):
     kept = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.kept")
 
-    assert isinstance(RequireKeptData().decide(now, kept, {}), kind)
+    assert isinstance(decision_of(RequireKeptData(), now, kept, {}), kind)
 
 
 @pytest.mark.parametrize(("source", "remedy"), [("cp-2", "pre-restore"), ("", "another")])
@@ -274,7 +275,7 @@ def test_undo_without_old_data_suggests_another_restore(plan, source, remedy):
     made = restore_plan(PLANES, source=source)
     kept = step(restore.undo("run-1", made, past_until(made, 6)), "restore.kept")
 
-    decision = RequireKeptData().decide(facts(), kept, {})
+    decision = decision_of(RequireKeptData(), facts(), kept, {})
 
     assert all(word in decision.why for word in ("cp-1", "run-1"))
     assert remedy in decision.remedy
@@ -286,8 +287,8 @@ def test_nothing_is_stopped_where_the_old_data_is_already_back(plan):
     for names in ("kube-apiserver kube-controller-manager kube-scheduler", "etcd"):
         stop = step(back, "restore.stop", names)
 
-        assert isinstance(StopStaticPods().decide(facts(before=True), stop, {}), Needed)
-        assert isinstance(StopStaticPods().decide(facts(released=True), stop, {}), Done)
+        assert isinstance(decision_of(StopStaticPods(), facts(before=True), stop, {}), Needed)
+        assert isinstance(decision_of(StopStaticPods(), facts(released=True), stop, {}), Done)
 
 
 def test_undo_knows_its_run_and_the_host_addresses(plan):
@@ -315,7 +316,7 @@ def test_cleanup_only_deletes_the_old_data_on_every_node(plan):
     ],
 )
 def test_a_copy_is_restored_once(plan, now, kind):
-    assert isinstance(StageData().decide(now, step(plan, "restore.stage"), BEGUN), kind)
+    assert isinstance(decision_of(StageData(), now, step(plan, "restore.stage"), BEGUN), kind)
 
 
 @pytest.mark.parametrize(
@@ -328,21 +329,21 @@ def test_a_copy_is_restored_once(plan, now, kind):
     ],
 )
 def test_stopped_means_no_manifest_and_no_process(plan, now, kind):
-    assert isinstance(StopStaticPods().decide(now, step(plan, "restore.stop", "etcd"), BEGUN), kind)
+    assert isinstance(decision_of(StopStaticPods(), now, step(plan, "restore.stop", "etcd"), BEGUN), kind)
 
 
 def test_data_is_swapped_only_while_etcd_and_the_api_server_are_stopped(plan):
     swap = step(plan, "restore.swap")
     for running in (["etcd"], ["kube-apiserver"]):
-        decision = SwapData().decide(facts(staged=True, processes=running), swap, BEGUN)
+        decision = decision_of(SwapData(), facts(staged=True, processes=running), swap, BEGUN)
         assert isinstance(decision, Blocked)
         assert decision.until == swap.params.stopped
 
-    assert isinstance(SwapData().decide(facts(staged=True, processes=[]), swap, BEGUN), Needed)
-    assert isinstance(SwapData().decide(facts(before=True, staged=True, processes=[]), swap, BEGUN), Needed)
-    assert isinstance(SwapData().decide(facts(before=True, processes=["etcd"]), swap, BEGUN), Done)
+    assert isinstance(decision_of(SwapData(), facts(staged=True, processes=[]), swap, BEGUN), Needed)
+    assert isinstance(decision_of(SwapData(), facts(before=True, staged=True, processes=[]), swap, BEGUN), Needed)
+    assert isinstance(decision_of(SwapData(), facts(before=True, processes=["etcd"]), swap, BEGUN), Done)
     elsewhere = facts(before=True, processes=[], pointed=False)  # its manifest has the old data yet
-    assert isinstance(SwapData().decide(elsewhere, swap, BEGUN), Needed)
+    assert isinstance(decision_of(SwapData(), elsewhere, swap, BEGUN), Needed)
 
 
 @pytest.mark.parametrize(
@@ -356,11 +357,11 @@ def test_data_is_swapped_only_while_etcd_and_the_api_server_are_stopped(plan):
     ],
 )
 def test_started_means_its_manifest_and_its_process(plan, now, kind):
-    assert isinstance(StartStaticPods().decide(now, step(plan, "restore.start", "etcd"), BEGUN), kind)
+    assert isinstance(decision_of(StartStaticPods(), now, step(plan, "restore.start", "etcd"), BEGUN), kind)
 
 
 def test_preview_shows_the_start_as_needed(plan):
-    assert isinstance(StartStaticPods().decide(facts(), step(plan, "restore.start", "etcd"), {}), Needed)
+    assert isinstance(decision_of(StartStaticPods(), facts(), step(plan, "restore.start", "etcd"), {}), Needed)
 
 
 @pytest.mark.parametrize(
@@ -376,7 +377,7 @@ def test_preview_shows_the_start_as_needed(plan):
 def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
     back = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.back")
 
-    assert isinstance(PutOldDataBack().decide(now, back, BEGUN), kind)
+    assert isinstance(decision_of(PutOldDataBack(), now, back, BEGUN), kind)
 
 
 @pytest.mark.parametrize(
@@ -389,7 +390,9 @@ def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
     ],
 )
 def test_old_data_is_deleted_only_while_etcd_runs_on_the_restored_data(plan, now, kind):
-    assert isinstance(ForgetOldData().decide(now, step(restore.confirm("run-1", plan), "restore.forget"), BEGUN), kind)
+    assert isinstance(
+        decision_of(ForgetOldData(), now, step(restore.confirm("run-1", plan), "restore.forget"), BEGUN), kind
+    )
 
 
 @pytest.mark.parametrize(
@@ -398,7 +401,7 @@ def test_old_data_is_deleted_only_while_etcd_runs_on_the_restored_data(plan, now
 def test_all_members_agree_and_no_alarm_is_raised_before_an_api_server_starts(plan, wrong, alarms, kind):
     now = {"wrong": wrong, "alarms": alarms, "share": 0.1}
 
-    assert isinstance(WaitForQuorum().decide(now, step(plan, "restore.quorum"), BEGUN), kind)
+    assert isinstance(decision_of(WaitForQuorum(), now, step(plan, "restore.quorum"), BEGUN), kind)
 
 
 # ---- the quorum -------------------------------------------------------------------------------------------------
@@ -482,7 +485,7 @@ QUORUM = steps.step("restore.quorum", members=["cp-1", "cp-2"], revision=1500)
     ],
 )
 def test_quorum_needs_the_revision_and_equal_hashes(members, wrong):
-    problems = WaitForQuorum().probe(members, QUORUM)["wrong"]
+    problems = WaitForQuorum().probe(members, QUORUM).wrong
 
     assert all(word in problem for word, problem in zip(wrong, problems, strict=True))
 
@@ -490,7 +493,7 @@ def test_quorum_needs_the_revision_and_equal_hashes(members, wrong):
 def test_a_member_that_was_lost_before_is_not_waited_for():
     step = replace(QUORUM, params=msgspec.structs.replace(QUORUM.params, lost=("3",)))
 
-    assert WaitForQuorum().probe(Members(dead=(3,)), step)["wrong"] == []
+    assert WaitForQuorum().probe(Members(dead=(3,)), step).wrong == []
 
 
 @pytest.mark.parametrize(
@@ -501,7 +504,7 @@ def test_an_alarm_that_came_with_the_snapshot_is_cleared_where_there_is_room(ala
     members = Members()
     guarded = StepContext("run-1", QUORUM, None, FakeClock(), lambda *_: None, lambda: None)
 
-    WaitForQuorum().apply(members, QUORUM, {"wrong": [], "alarms": alarms, "share": share}, guarded)
+    WaitForQuorum().apply(members, QUORUM, WaitForQuorum.Facts(wrong=[], alarms=alarms, share=share), guarded)
 
     assert len(members.ran) == cleared
     assert all("alarm disarm" in script for script in members.ran)
@@ -511,7 +514,7 @@ def test_wait_for_quorum_quotes_an_etcd_that_has_exited():
     members = Members(dead=(3,))
     members.crash_log = "panic: no space left on device"
 
-    first, *_ = WaitForQuorum().probe(members, QUORUM)["wrong"]
+    first, *_ = WaitForQuorum().probe(members, QUORUM).wrong
 
     assert first.startswith("cp-2: ")
     assert "no space left on device" in first

@@ -42,7 +42,7 @@ def world(**changes):
 
 
 def checks(found):
-    return [(each.check, each.passes) for each in found]
+    return [(each.check, each.temporary) for each in found]
 
 
 # ---- what is found ----------------------------------------------------------------------------------------------
