@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import functools
 import os
+import shutil
 import sys
 import tomllib
 from pathlib import Path
@@ -16,6 +17,8 @@ from lab.processes import run
 
 CHECKOUT = Path(__file__).parents[1]
 PYPROJECT = CHECKOUT / "pyproject.toml"
+#: The commits of the releases, oldest first.
+RELEASES = ("43f5680", "8174201", "0dfe122")
 _PYTHON_CLASSIFIER = "Programming Language :: Python :: "
 #: pip's settings, and the variables that set the same for uv, which does not read pip's configuration.
 _UV_VARIABLES = {"index-url": "UV_DEFAULT_INDEX", "extra-index-url": "UV_INDEX", "cert": "SSL_CERT_FILE"}
@@ -53,6 +56,23 @@ def install_oldest(directory: Path, python: Path = Path(sys.executable)) -> Path
     requirements = ["--requirements", str(PYPROJECT), str(_build_wheel(directory))]
     uv("pip", "install", "--python", str(binaries / "python"), "--resolution", "lowest-direct", *requirements)
     return binaries
+
+
+def release_program(commit: str) -> Path:
+    """Install a release from the git history, with the dependencies that it had locked. Return its command."""
+
+    def install(directory: Path) -> None:
+        source, archive = directory / "source", directory / "source.tar"
+        run(["git", "archive", "--output", str(archive), commit], cwd=CHECKOUT)
+        source.mkdir()
+        run(["tar", "--extract", "--file", str(archive), "--directory", str(source)])
+        uv("venv", "--relocatable", "--python", sys.executable, str(directory / "venv"))
+        locked = ["--constraints", str(source / "requirements/dev.txt")]
+        uv("pip", "install", "--python", str(directory / "venv/bin/python"), *locked, str(source))
+        archive.unlink()
+        shutil.rmtree(source)
+
+    return cache.artifact(f"release-{commit}", [commit, sys.version], install) / "venv/bin/orchestrator"
 
 
 def uv(*arguments: str) -> str:

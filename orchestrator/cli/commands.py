@@ -54,6 +54,8 @@ class Group(TyperGroup):
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return the names of the commands, without the hidden aliases."""
+        if not self._group:
+            return [name for names in _HEADINGS.values() for name in names]
         return [_last_word(command) for command in _below(self._group) if not command.hidden]
 
     def format_help_text(self, ctx: Any, formatter: Any) -> None:

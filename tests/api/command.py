@@ -4,8 +4,10 @@ import json
 import os
 import subprocess
 import sys
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+
+from lab.installation import release_program
 
 PROGRAM = str(Path(sys.executable).parent / "orchestrator")
 
@@ -55,6 +57,10 @@ class Command:
             )
         self.started.append(process)
         return process
+
+    def release(self, commit):
+        """Return the command of an earlier release, with the same state directory."""
+        return replace(self, program=str(release_program(commit)))
 
     def end(self):
         """Kill any background command that is still running."""

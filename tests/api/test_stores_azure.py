@@ -1,4 +1,4 @@
-"""The contract of `tests/scenario/etcd/backup/test_stores.py`, held to by an object store that Azurite is behind."""
+"""The contract of `test_stores.py`, tested against Azurite."""
 
 import hashlib
 import os
@@ -10,7 +10,7 @@ from obstore.store import AzureStore
 from lab import azure
 from orchestrator.maintenance.storage.destinations.url import open_store
 from tests.api.test_stores_s3 import refused
-from tests.scenario.etcd.backup.test_stores import BIG, Contract, digest
+from tests.scenario.maintenance.storage.test_stores import BIG, Contract, digest
 
 pytestmark = [pytest.mark.api, pytest.mark.lab_full]
 

@@ -1,5 +1,4 @@
-"""The contract of `tests/scenario/etcd/backup/test_stores.py`, held to by an object store that a real S3 server is
-behind."""
+"""The contract of `test_stores.py`, tested against a real S3 server."""
 
 import hashlib
 import os
@@ -17,7 +16,7 @@ from orchestrator.errors import StoreError
 from orchestrator.maintenance.storage.destinations.object_store import PART_BYTES
 from orchestrator.maintenance.storage.destinations.url import open_store
 from tests.fakes.sources import Eventful
-from tests.scenario.etcd.backup.test_stores import BIG, Contract, digest, names_in
+from tests.scenario.maintenance.storage.test_stores import BIG, Contract, digest, names_in
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]
 

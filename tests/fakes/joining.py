@@ -30,7 +30,7 @@ SCRIPTS = {
     steps.CLOSE: "close", steps.UNDO: "undo", steps.PREPARE: "prepare", steps.JOIN: "join", steps.ETCDCTL: "etcdctl",
 }  # fmt: skip
 #: Of a single healthy member.
-ETCD_ANSWER = (Path(__file__).parents[1] / "unit/facts/hosts/etcd.txt").read_text()
+ETCD_ANSWER = (Path(__file__).parents[1] / "facts/hosts/etcd.txt").read_text()
 FLAGS = "@@diff 0\n--- a\n+++ b\n"
 
 

@@ -1,6 +1,6 @@
 """The certificates of a kubeadm cluster, on hosts in memory, and an application that works on them.
 
-`tests/scenario/certificates/test_certificate_scripts.py` checks `PkiHost` against the real scripts.
+`tests/scenario/commands/certificates/test_certificate_scripts.py` checks `PkiHost` against the real scripts.
 """
 
 import base64

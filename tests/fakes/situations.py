@@ -17,7 +17,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatu
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.forecast.facts import NodeForecast
 
-FACTS = Path(__file__).parents[1] / "unit" / "facts" / "hosts"
+FACTS = Path(__file__).parents[1] / "facts" / "hosts"
 DAY = 86400.0
 NOW = 1795513820.0
 V135, V136, V137 = parse("v1.35.4"), parse("v1.36.3"), parse("v1.37.2")

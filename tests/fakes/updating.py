@@ -8,7 +8,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import Completed
 from orchestrator.maintenance.system.facts import select
 from orchestrator.maintenance.system.package_steps import read_updates
-from tests.fakes.steps import step
+from tests.fakes.steps import step, stored
 
 
 class Node:
@@ -41,14 +41,15 @@ class Node:
 
 def apply(node, action, updates=(), before=None, **params):
     """Apply a step once. Return its decisions before and after, and the facts before."""
-    if "updates" in action.params.__struct_fields__:
+    if "updates" in action.Params.__struct_fields__:
         params["updates"] = tuple(updates)
-    kind = step(action.params.ACTION, "n", **params)
+    kind = step(action.name, "n", **params)
     now = action.probe(node, kind)
     first = action.decide(now, kind, {kind.id: before} if before else {})
     context = StepContext("r", kind, None, SystemClock(), lambda *_, **__: None, lambda: None, before=before or {})
     action.apply(node, kind, now, context)
-    return first, action.decide(action.probe(node, kind), kind, {kind.id: before or now}), before or now
+    before = before or stored(now)
+    return first, action.decide(action.probe(node, kind), kind, {kind.id: before}), before
 
 
 def chosen(node, *selection):

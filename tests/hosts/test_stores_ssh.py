@@ -1,5 +1,4 @@
-"""The contract of `tests/scenario/etcd/backup/test_stores.py`, held to over a real sshd: by a shell, and by SFTP
-alone."""
+"""The contract of `test_stores.py`, tested against a real sshd, with a shell and with SFTP."""
 
 import contextlib
 import os
@@ -21,7 +20,7 @@ from orchestrator.maintenance.storage.destinations.url import open_store
 from orchestrator.transport.sftp import SftpFiles
 from tests.fakes.hosts import as_oneself
 from tests.fakes.sources import Eventful
-from tests.scenario.etcd.backup.test_stores import BIG, Disks, digest, names_in, small_disk
+from tests.scenario.maintenance.storage.test_stores import BIG, Disks, digest, names_in, small_disk
 
 pytestmark = pytest.mark.sshd
 LARGE = BIG * 3

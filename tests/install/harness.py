@@ -20,7 +20,7 @@ from tests.fakes.resources import CONFIG_MAPS, NAMESPACES, SECRETS, item
 from tests.fakes.server import ok, said
 from tests.fakes.sshd import FakeSshd
 
-RELEASED = Path(__file__).parents[1] / "released" / "data"
+RELEASED = Path(__file__).parents[1] / "released/43f5680/data"
 #: A drain in the released data that was killed, and the record that it left on its node.
 STOPPED_RUN = "drain-20261218-0200-a2b7"
 _CORDON = json.dumps({"owner": "root@vm", "reason": "a drain that is killed", "run": STOPPED_RUN, "at": 1797559244.6})

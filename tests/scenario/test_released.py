@@ -1,14 +1,14 @@
-"""What the release 0.1.0 accepted and wrote: command lines, documents, runs, snapshots, settings, metrics."""
+"""What the first release accepted and wrote: command lines, documents, runs, snapshots, settings, metrics."""
 
 import json
 import re
 import shutil
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from typer.main import get_command
 
+from lab.installation import CHECKOUT
 from orchestrator.cli.main import app, main
 from orchestrator.engine import journal
 from orchestrator.engine.actions import Actions, Tools
@@ -22,8 +22,8 @@ from tests.fakes.replacing import LOST, RingWorld
 from tests.fakes.site_world import At, SiteWorld
 from tests.fakes.time import FakeClock, FakeWorkers
 
-RELEASED = Path(__file__).parents[1] / "released"
-OUTPUT = Path(__file__).parents[2] / "docs" / "reference/output.md"
+RELEASED = CHECKOUT / "tests/released/43f5680"
+OUTPUT = CHECKOUT / "docs/reference/output.md"
 OWN, SEALED = "e1-20261218T015824Z-r616", "e1-20261218T015918Z-r717"
 STOPPED = "drain-20261218-0200-a2b7"
 #: As that run left it on its node.
@@ -99,17 +99,20 @@ def test_released_commands_still_accept_their_arguments():
         assert not any(now.required for now in arguments[len(then["arguments"]) :]), path
 
 
-def test_every_flag_of_the_last_release_still_works():
-    commands, released = tree(get_command(app)), json.loads((RELEASED / "commands-0dfe122.json").read_text())
+@pytest.mark.parametrize("commit", ["8174201", "0dfe122"])
+def test_every_flag_of_the_later_releases_still_works(commit):
+    commands = tree(get_command(app))
+    released = json.loads((RELEASED.with_name(commit) / "commands.json").read_text())
 
     for path, flags in released.items():
         options = {name: p for p in commands[path].params for name in (*p.opts, *p.secondary_opts)}
         for flag in flags:
             for name in flag["names"]:
                 option = options[name]
-                assert (bool(getattr(option, "multiple", None)), option.envvar) == (flag["repeatable"], flag["env"]), (
-                    f"{path} {name}"
-                )
+                assert (bool(getattr(option, "multiple", None)), option.envvar) == (
+                    flag.get("repeatable", False),
+                    flag.get("env"),
+                ), f"{path} {name}"
 
 
 def test_released_documents_and_events_have_the_fields_that_they_had():

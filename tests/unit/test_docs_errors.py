@@ -2,12 +2,12 @@
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-MESSAGES = re.findall(r"^- `(.+?)`: ", (ROOT / "docs" / "how-to/troubleshooting.md").read_text(), re.MULTILINE)
+from lab.installation import CHECKOUT
+
+MESSAGES = re.findall(r"^- `(.+?)`: ", (CHECKOUT / "docs" / "how-to/troubleshooting.md").read_text(), re.MULTILINE)
 
 
 def shown(node):
@@ -18,7 +18,7 @@ def shown(node):
 
 
 def texts():
-    for path in (ROOT / "orchestrator").rglob("*.py"):
+    for path in (CHECKOUT / "orchestrator").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Constant | ast.JoinedStr):
                 yield shown(node)

@@ -2,16 +2,15 @@
 
 import argparse
 import re
-from pathlib import Path
 
 import pytest
 
 from lab import cli, gobuild, network, versions
+from lab.installation import CHECKOUT
 
-ROOT = Path(__file__).parents[2]
-LAB = (ROOT / "docs" / "dev/lab.md").read_text()
-PAGES = {path.name: path.read_text() for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))}
-MAKEFILE = (ROOT / "Makefile").read_text()
+LAB = (CHECKOUT / "docs" / "dev/lab.md").read_text()
+PAGES = {path.name: path.read_text() for path in (CHECKOUT / "README.md", *sorted((CHECKOUT / "docs").glob("*.md")))}
+MAKEFILE = (CHECKOUT / "Makefile").read_text()
 COMMAND = re.compile(r"python -m lab ([a-z][a-z-]*)((?: [^\s`#]+)*)")
 
 

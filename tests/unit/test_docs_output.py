@@ -5,15 +5,15 @@ import functools
 import json
 import re
 from collections import defaultdict
-from pathlib import Path
 
 import msgspec
 import pytest
 import yaml
 
 from lab import output_page
+from lab.installation import CHECKOUT
 from orchestrator.cluster.connection import DryRun
-from orchestrator.commands.doctor.checks import Level
+from orchestrator.commands.doctor.output import LEVELS
 from orchestrator.commands.status.overview import EtcdHealth
 from orchestrator.engine.journal import STATES
 from orchestrator.kube.versions import Skew
@@ -23,8 +23,7 @@ from orchestrator.maintenance.storage import records
 from orchestrator.output import API_VERSION
 from tests.fakes import steps
 
-ROOT = Path(__file__).parents[2]
-TEXT = (ROOT / "docs" / "reference/output.md").read_text()
+TEXT = (CHECKOUT / "docs" / "reference/output.md").read_text()
 KINDS = output_page.documents()
 #: How a member of etcd runs; see `etcd.hosts`.
 HOW = ("static pod", "service", "process", "stopped")
@@ -76,7 +75,7 @@ def constants(node):
 def events():
     """Event name -> its levels, and its own fields: what stands at the calls that emit it."""
     levels, fields = defaultdict(set), defaultdict(set)
-    for path in sorted((ROOT / "orchestrator").rglob("*.py")):
+    for path in sorted((CHECKOUT / "orchestrator").rglob("*.py")):
         if path.parent.name in ("report", "output"):
             continue  # it shows events, and emits none
         text = path.read_text()
@@ -155,8 +154,8 @@ def test_example_of_each_kind_is_a_valid_document(kind):
         ("Etcd", "health", EtcdHealth),
         ("Unmanaged", "kind", UnmanagedKind),
         ("Consequence", "fate", PodOutcome),
-        ("DoctorReport", "outcome", [Level.FAILED]),
-        ("Finding", "level", Level),
+        ("DoctorReport", "outcome", ["failed"]),
+        ("Finding", "level", LEVELS.values()),
         ("RunResult", "dryRun", DryRun),
         ("UpgradePlan", "strategy", ["rolling", "all-at-once", "replace"]),
         ("UpgradeFinding", "severity", Severity),
@@ -202,7 +201,7 @@ def test_documented_event_levels_and_fields_match_the_code(row):
 
 
 def test_documented_wait_fields_match_the_code():
-    tree = ast.parse((ROOT / "orchestrator" / "maintenance" / "drain" / "eviction_loop.py").read_text())
+    tree = ast.parse((CHECKOUT / "orchestrator" / "maintenance" / "drain" / "eviction_loop.py").read_text())
     keys = [{k.value for k in n.keys if isinstance(k, ast.Constant)} for n in ast.walk(tree) if isinstance(n, ast.Dict)]
 
     required = {quoted(row[0])[0] for row in rows(SECTIONS["Waiting"]) if not row[2].startswith("Optional")}

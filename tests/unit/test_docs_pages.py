@@ -2,11 +2,11 @@
 
 import re
 import subprocess
-from pathlib import Path
 
 import pytest
 import typer
 
+from lab.installation import CHECKOUT
 from lab.versions import KUBERNETES
 from orchestrator.cli.main import app
 from orchestrator.cli.settings_file import settings
@@ -15,10 +15,9 @@ from orchestrator.commands.etcd.backup import metrics
 from orchestrator.maintenance.storage import retention
 from orchestrator.maintenance.storage.destinations import object_store
 
-ROOT = Path(__file__).parents[2]
 PAGES = {
-    str(path.relative_to(ROOT)): path.read_text()
-    for path in (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md")))
+    str(path.relative_to(CHECKOUT)): path.read_text()
+    for path in (CHECKOUT / "README.md", CHECKOUT / "CHANGELOG.md", *sorted((CHECKOUT / "docs").rglob("*.md")))
 }
 COMMANDS = typer.main.get_command(app).commands
 WIDTH = 120
@@ -28,7 +27,7 @@ WIDTH = 120
 def test_links_to_other_pages_lead_to_a_file(page):
     links = re.findall(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)", PAGES[page])
 
-    assert [link for link in links if not ((ROOT / page).parent / link).exists()] == []
+    assert [link for link in links if not ((CHECKOUT / page).parent / link).exists()] == []
 
 
 def anchors(text):
@@ -40,7 +39,7 @@ def anchors(text):
 @pytest.mark.parametrize("page", PAGES)
 def test_links_to_sections_lead_to_a_heading(page):
     for file, anchor in re.findall(r"\]\(([^)#:]*)#([^)]+)\)", PAGES[page]):
-        target = ((ROOT / page).parent / file).resolve() if file else ROOT / page
+        target = ((CHECKOUT / page).parent / file).resolve() if file else CHECKOUT / page
 
         assert anchor in anchors(target.read_text()), f"{file}#{anchor}"
 

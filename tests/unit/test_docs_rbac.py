@@ -1,15 +1,15 @@
 """docs/reference/rbac.md lists the roles of each command, and explains each permission that the code asks for."""
 
 import re
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.features import permissions
 from orchestrator.kube.permissions import manifests
 
 #: The permissions of `undo` are stored under its old name.
-TEXT = (Path(__file__).parents[2] / "docs" / "reference/rbac.md").read_text().replace("`undo`", "`release`")
+TEXT = (CHECKOUT / "docs/reference/rbac.md").read_text().replace("`undo`", "`release`")
 
 
 def rows(head):

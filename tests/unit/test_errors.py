@@ -3,11 +3,11 @@
 import pickle
 import re
 from collections import defaultdict
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator import errors
 from orchestrator.engine.host import Completed, check_result
 from orchestrator.errors import ApiConflict, ApiError, BadUsage, CommandFailed, OrchestratorError, Refused
@@ -74,7 +74,7 @@ def test_codes_are_shared_only_where_a_script_need_not_tell_the_failures_apart()
 
 
 def test_every_code_is_explained_to_operators():
-    page = (Path(__file__).parents[2] / "docs/reference/exit-codes.md").read_text()
+    page = (CHECKOUT / "docs/reference/exit-codes.md").read_text()
 
     assert {kind.exit_code for kind in RAISED} <= {
         int(code) for code in re.findall(r"^\| (\d+) \|", page, re.MULTILINE)

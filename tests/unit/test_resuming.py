@@ -3,9 +3,10 @@
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
+
+from lab.installation import CHECKOUT
 
 TESTS = """
 import os, pytest
@@ -37,7 +38,7 @@ def sitting(tmp_path):
 
     def run(**variables):
         (tmp_path / "ran").write_text("")
-        env = {"PATH": os.environ["PATH"], "PYTHONPATH": str(Path(__file__).parents[2]), **variables}
+        env = {"PATH": os.environ["PATH"], "PYTHONPATH": str(CHECKOUT), **variables}
         argv = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "-p", "tests.resuming", "--resume", "all"]
         done = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, check=False)
         return done.returncode, (tmp_path / "ran").read_text().split()

@@ -2,13 +2,12 @@
 
 import re
 from collections import Counter
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from lab.installation import CHECKOUT
 
 
 def test_a_class_name_is_used_once_in_the_program():
-    sources = [path.read_text() for path in (ROOT / "orchestrator").rglob("*.py")]
+    sources = [path.read_text() for path in (CHECKOUT / "orchestrator").rglob("*.py")]
 
     names = Counter(name for source in sources for name in re.findall(r"^class (\w+)[(:\[]", source, re.MULTILINE))
 
@@ -19,7 +18,7 @@ def test_a_class_name_is_used_once_in_the_program():
 def test_no_test_patches_the_program():
     # ruff's banned-api does not see the methods of a fixture.
     patching = re.compile(r"(monkeypatch|MonkeyPatch\(\))\.(set|del)attr|\bmock\.patch|\bmock import .*\bpatch\b")
-    sources = {path.relative_to(ROOT): path.read_text() for path in (ROOT / "tests").rglob("*.py")}
+    sources = {path.relative_to(CHECKOUT): path.read_text() for path in (CHECKOUT / "tests").rglob("*.py")}
 
     found = [str(path) for path, source in sources.items() if patching.search(source)]
 

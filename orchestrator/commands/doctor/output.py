@@ -14,7 +14,7 @@ from orchestrator.output.text import count, wrapped
 
 _LEVEL = 9
 #: What `doctor` calls each severity, on the screen and in JSON.
-_LEVELS = {Severity.NOTE: "ok", Severity.WARNING: "warning", Severity.ERROR: "failed"}
+LEVELS = {Severity.NOTE: "ok", Severity.WARNING: "warning", Severity.ERROR: "failed"}
 
 
 def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
@@ -53,5 +53,5 @@ def _check_name(finding: Finding) -> str:
 
 def doctor_report(findings: Sequence[Finding]) -> DoctorReport:
     """Return the document of `doctor`."""
-    rows = [FindingShape(each.check, _LEVELS[each.severity], each.text, each.remedy) for each in findings]
-    return build(DoctorReport, outcome=_LEVELS[checks.worst(findings)], findings=rows)
+    rows = [FindingShape(each.check, LEVELS[each.severity], each.text, each.remedy) for each in findings]
+    return build(DoctorReport, outcome=LEVELS[checks.worst(findings)], findings=rows)

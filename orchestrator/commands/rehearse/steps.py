@@ -1,6 +1,6 @@
 """Rewrite the steps of a playbook so that they only touch the copy. Pure.
 
-Flags are matched by their primary name, so aliases need no entry. tests/unit/rehearse/test_steps.py fails if a flag
+Flags are matched by their primary name, so aliases need no entry. A unit test fails if a flag
 here is renamed, or if a new command or a new flag that takes a host or a destination is not covered.
 """
 

@@ -2,16 +2,15 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.cli import settings_file
 from orchestrator.cli.main import main
 from orchestrator.errors import BadUsage
 from orchestrator.yaml_file import MOST_BYTES
 
-ROOT = Path(__file__).parents[3]
 WHOLE = """\
 # how production is backed up
 ssh: true
@@ -200,11 +199,11 @@ def test_missing_oversized_or_binary_file_is_refused(file, tmp_path):
 
 
 def test_checked_in_schema_matches_the_code():
-    assert json.loads((ROOT / "orchestrator" / "settings.schema.json").read_text()) == settings_file.schema()
+    assert json.loads((CHECKOUT / "orchestrator" / "settings.schema.json").read_text()) == settings_file.schema()
 
 
 def test_the_page_lists_each_key_and_no_other():
-    page = (ROOT / "docs" / "reference" / "settings.md").read_text()
+    page = (CHECKOUT / "docs" / "reference" / "settings.md").read_text()
     named = set(re.findall(r"^\| `([a-z.-]+)`", page, re.MULTILINE))
     found = settings_file.schema()["$defs"]
     keys = {k for k in found["SettingsFile"]["properties"] if k not in ("backup", "services")}
@@ -213,7 +212,7 @@ def test_the_page_lists_each_key_and_no_other():
 
 
 def test_documented_example_is_valid(file):
-    page = (ROOT / "docs" / "reference" / "settings.md").read_text()
+    page = (CHECKOUT / "docs" / "reference" / "settings.md").read_text()
     example = re.search(r"```yaml\n(.*?)```", page, re.DOTALL)
 
     assert len(settings_file.settings(file(example[1]))) >= 5

@@ -5,17 +5,16 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator import __version__
 from orchestrator.cli.settings_file import VARIABLES, settings
 from orchestrator.features import features
 from orchestrator.output.text import in_colour
 from tests.fakes.terminal import Terminal, on_terminal
 
-ROOT = Path(__file__).parents[3]
 WIDTH = 80
 GROUPS = [("node",), ("cluster",), ("upgrade",), ("etcd",), ("resources",), ("schedule",), ("hosts",), ("config",)]
 
@@ -68,7 +67,7 @@ def test_old_spelling_of_an_option_is_not_in_the_help(cli):
 
 def test_texts_mention_no_file_of_the_checkout():
     """An installed copy has neither `docs` nor a Makefile."""
-    for path in (ROOT / "orchestrator").rglob("*.py"):
+    for path in (CHECKOUT / "orchestrator").rglob("*.py"):
         for line in path.read_text().splitlines():
             if re.search(r"(?<![\w/`])docs/[a-z-]+\.md(?!`)|\bmake (?:setup|demo|lab)\b", line):
                 assert line.lstrip().startswith(("#", '"""')), f"{path.name}: {line}"
@@ -106,7 +105,7 @@ def test_kubectl_receives_completions(typed, words, tmp_path):
     start = "from orchestrator.__main__ import complete_for_kubectl; complete_for_kubectl()"
 
     done = subprocess.run(
-        [sys.executable, "-c", start, *typed], capture_output=True, text=True, check=True, cwd=ROOT,
+        [sys.executable, "-c", start, *typed], capture_output=True, text=True, check=True, cwd=CHECKOUT,
         env={"PATH": "/usr/bin:/bin", "HOME": str(tmp_path)},
     )  # fmt: skip
 

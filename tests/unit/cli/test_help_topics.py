@@ -2,15 +2,14 @@
 
 import re
 import tomllib
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.commands.help.manual import pages
 from orchestrator.output.markdown import render_markdown
 from tests.fakes.terminal import COLUMNS, on_terminal
 
-ROOT = Path(__file__).parents[3]
 RELEASED_TOPICS = """
     install commands errors security kubeconfig settings rbac output exit-codes kubectl-differences performance hosts
     certificates drain etcd etcd-snapshots etcd-members disaster-recovery forecast nodes node-down playbooks cluster
@@ -94,12 +93,12 @@ def test_help_for_a_command_without_a_page_is_its_help(cli):
 
 
 def test_the_pages_are_in_the_wheel():
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())
 
     assert project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]["docs"] == "orchestrator/docs"
 
 
 def test_topics_are_unique_across_directories():
-    stems = [path.stem for path in (ROOT / "docs").rglob("*.md") if "dev" not in path.relative_to(ROOT).parts]
+    stems = [path.stem for path in (CHECKOUT / "docs").rglob("*.md") if "dev" not in path.relative_to(CHECKOUT).parts]
 
     assert sorted(stems) == sorted(pages())

@@ -1,9 +1,8 @@
 """What hosts answer, read into facts."""
 
-from pathlib import Path
-
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.cluster.facts import host, kubeadm, packages
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import Manifest, PreflightError
@@ -13,7 +12,7 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
 
-FACTS = Path(__file__).parents[1] / "facts" / "hosts"
+FACTS = CHECKOUT / "tests/facts/hosts"
 V136 = parse("v1.36.3")
 
 

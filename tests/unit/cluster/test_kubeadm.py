@@ -2,14 +2,14 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.errors import FactUnreadable
 
-FACTS = Path(__file__).parents[1] / "facts" / "kubeadm"
+FACTS = CHECKOUT / "tests/facts/kubeadm"
 MANIFESTS = "/etc/kubernetes/manifests"
 
 

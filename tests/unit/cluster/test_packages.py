@@ -1,15 +1,15 @@
 """What a host reports about its packages, from captured output."""
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.cluster.facts import packages
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import parse
 
-FACTS = Path(__file__).parents[1] / "facts" / "apt"
+FACTS = CHECKOUT / "tests/facts/apt"
 
 
 def captured(name):

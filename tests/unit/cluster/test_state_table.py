@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 from itertools import combinations
-from pathlib import Path
 
 import pytest
 
+from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.unfinished import facts, table
 from orchestrator.cluster.unfinished.facts import UnfinishedState
@@ -130,5 +130,5 @@ def test_documented_table_has_every_pair_of_command_and_state():
     rows += [[f"`{command}`", *(cell(command, state) for state in UnfinishedState)] for command in table.REFUSED_IN]
     header, *body = (f"| {' | '.join(row)} |" for row in rows)
 
-    page = (Path(__file__).parents[3] / "docs/reference/states.md").read_text()
+    page = (CHECKOUT / "docs/reference/states.md").read_text()
     assert "\n".join([header, "|---" * len(rows[0]) + "|", *body, "", ""]) in page

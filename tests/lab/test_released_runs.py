@@ -1,0 +1,114 @@
+"""The last release starts a run on real nodes and is killed. Today's program resumes or undoes that run."""
+
+import pytest
+
+from lab.installation import RELEASES
+from lab.state import Shape
+from tests.lab import certifying
+from tests.lab.real import until
+from tests.lab.upgrading import COMPONENTS, NEW, OLD, PATIENCE_S, as_wanted, events, own_cluster
+
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+
+UPGRADE = ("upgrade", "apply", "--to", "1.34", "--no-try-data")
+RESTORE = ("etcd", "restore", "last")
+STOP = ("cluster", "stop", "--no-snapshot")
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with own_cluster("released", tmp_path_factory.mktemp("released"), shape=Shape(1, 1)) as made:
+        made.command.extra["ORCHESTRATOR_SSH"] = "true"
+        certifying.with_own_kubeconfig(made.command)
+        yield made
+
+
+def killed_in(site, action, *words, node=None, once=lambda: True):
+    """Run the last release until it is in a step and `once()` is true, and kill it. Return the run's ID."""
+    old = site.command.release(RELEASES[-1])
+    process = old.start(*words, "--yes", "--log-format", "json")
+
+    def started():
+        steps = (each for each in events(old) if each["event"] == "step.started")
+        return [each for each in steps if each["action"] == action and node in (None, each["node"])]
+
+    until(action, lambda: (started() and once()) or process.poll() is not None, PATIENCE_S)
+    assert process.poll() is None, old.stderr
+    process.kill()
+    process.wait()
+    return started()[0]["run"]
+
+
+def runs_kubeadm(site, node):
+    return bool(site.access.ssh(node, "pgrep -f '^kubeadm upgrade' || true").strip())
+
+
+def has_configmap(site, name):
+    return bool(site.real.kubectl("get", "configmap", name, "--ignore-not-found", "-o", "name").strip())
+
+
+def assert_healthy(site):
+    assert site.command.json("status", "--hosts")["unfinished"] == []
+    assert not any(cordoned for _, cordoned in site.kubelets().values())
+    assert certifying.runs_a_new_pod(site)
+
+
+@pytest.mark.parametrize(("command", "keeps_later_data"), [("undo", True), ("resume", False)])
+def test_restore(site, command, keeps_later_data):
+    site.command.release(RELEASES[-1])("etcd", "backup", "--no-recovery-set")
+    site.real.kubectl("create", "configmap", f"before-{command}")
+
+    site.command(command, killed_in(site, "restore.swap", *RESTORE), timeout_s=PATIENCE_S)
+
+    assert has_configmap(site, f"before-{command}") == keeps_later_data
+    assert_healthy(site)
+
+
+@pytest.mark.parametrize("command", ["undo", "resume"])
+def test_cluster_stop(site, command):
+    site.command(command, killed_in(site, "power.halt", *STOP), timeout_s=PATIENCE_S)
+
+    if command == "resume":
+        assert site.real.attempt("get", "nodes", "--request-timeout=5s").returncode != 0
+        site.command("cluster", "start", "--yes", timeout_s=PATIENCE_S)
+    assert_healthy(site)
+
+
+def test_replace_ca(site):
+    """A CA replacement has no undo."""
+    ca_file = (site.plane, "/etc/kubernetes/pki/ca.crt")
+    before = certifying.by_file(site.command)[ca_file]
+
+    run = killed_in(site, "certificates.restart", "certificates", "replace-ca")
+    site.command("resume", run, timeout_s=2 * PATIENCE_S)
+
+    certifying.share_kubeconfig(site)
+    assert certifying.by_file(site.command)[ca_file]["ends"] > before["ends"]
+    assert_healthy(site)
+
+
+def test_trial(site):
+    run = killed_in(site, "kubeadm.upgrade", *UPGRADE, "--trial", once=lambda: runs_kubeadm(site, site.plane))
+
+    site.command("resume", run, timeout_s=PATIENCE_S)
+    assert site.command.json("status")["trial"]["emulated"] == "1.33"
+
+    site.command("upgrade", "rollback", "--yes", timeout_s=PATIENCE_S)
+    assert site.running()["kube-apiserver"] == f"v{OLD}"
+    assert_healthy(site)
+
+
+def test_upgrade_is_undone(site):
+    site.command("undo", killed_in(site, "node.drain", *UPGRADE), timeout_s=PATIENCE_S)
+
+    assert_healthy(site)
+
+
+def test_upgrade_is_resumed(site):
+    [worker] = site.workers
+
+    site.command("resume", killed_in(site, "kubeadm.upgrade", *UPGRADE, node=worker), timeout_s=PATIENCE_S)
+
+    assert {site.running()[name] for name in COMPONENTS} == {f"v{NEW}"}
+    assert site.host(worker)["package"] == as_wanted()["package"]
+    assert_healthy(site)

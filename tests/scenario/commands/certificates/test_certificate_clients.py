@@ -1,0 +1,183 @@
+"""What `replace-ca` does to pods and other clients, and what it reports about them."""
+
+import pytest
+
+from orchestrator.commands.certificates.facts import parse_certificates
+from tests.fakes.crash import Crash
+from tests.fakes.kubeadm_pki import KUBELET, PKI, Pair, PkiCluster
+from tests.scenario.commands.certificates.checks import REPLACE, assert_replaced, files_of, last_command
+
+WEB, CACHE, NOTES, LEGACY = (f"shop/Deployment/{name}" for name in ("web", "cache", "notes", "legacy"))
+NETWORK = "kube-system/DaemonSet/cni"
+EMPTY_DIR, HOST_PATH = [{"name": "data", "emptyDir": {}}], [{"name": "data", "hostPath": {"path": "/mnt/notes"}}]
+
+
+def with_workloads_at_risk(**settings):
+    cluster = PkiCluster(1, **settings)
+    cluster.add_workload(CACHE, volumes=EMPTY_DIR)
+    cluster.add_workload(NOTES, volumes=HOST_PATH)
+    cluster.add_workload(LEGACY, refusal='pods "legacy" is forbidden: violates PodSecurity "restricted:latest"')
+    cluster.add_workload(NETWORK, volumes=HOST_PATH)
+    cluster.clock.sleep(5)
+    return cluster
+
+
+def with_network_at_risk(**settings):
+    cluster = PkiCluster(**settings)
+    cluster.add_workload(NETWORK, volumes=EMPTY_DIR)
+    cluster.clock.sleep(5)
+    return cluster
+
+
+def test_workloads_that_would_lose_data_or_not_come_back_stay_and_are_listed(operate):
+    cluster = with_workloads_at_risk()
+    run = operate(cluster)
+
+    plan = run(*REPLACE, "--dry-run", code=3).err
+    result = run(*REPLACE).out
+
+    assert cluster.rollouts == [NETWORK, WEB]
+    for text in (plan, result):
+        assert all(f"    {name}\n" in text for name in (CACHE, NOTES, LEGACY))
+        assert "PodSecurity" in text
+    assert WEB not in result
+
+
+def test_delete_emptydir_data_allows_only_that_loss(operate):
+    cluster = with_workloads_at_risk()
+
+    operate(cluster)(*REPLACE, "--delete-emptydir-data")
+
+    assert cluster.rollouts == [NETWORK, CACHE, WEB]
+
+
+def test_workloads_are_also_spared_after_the_ca_has_expired(operate):
+    cluster = with_workloads_at_risk(days=(-400, -35), ca_days=(-3685, -35))
+
+    result = operate(cluster)(*REPLACE, "--via", "cp-1").out
+
+    assert cluster.rollouts == [NETWORK, WEB]
+    assert CACHE in result
+
+
+def test_a_resumed_run_spares_and_lists_the_same_workloads_and_a_later_one(operate):
+    cluster = with_workloads_at_risk()
+    run = operate(cluster)
+    cluster.kill_after(1)
+    with pytest.raises(Crash):
+        run(*REPLACE)
+    cluster.add_workload("shop/Deployment/late", volumes=EMPTY_DIR)
+    cluster.clock.sleep(5)
+
+    result = run("resume", "last").out
+
+    assert cluster.rollouts == [NETWORK, WEB]
+    assert CACHE in result
+    assert "shop/Deployment/late" in result
+
+
+@pytest.mark.parametrize(
+    ("name", "traits", "listed"),
+    [
+        (NETWORK, {"volumes": EMPTY_DIR}, NETWORK),
+        ("net/DaemonSet/cni", {"on_delete": True}, "net/cni-a"),
+        ("policy/Deployment/gate", {"volumes": EMPTY_DIR, "webhook": True}, "policy/Deployment/gate"),
+        ("csi/Deployment/controller", {"volumes": EMPTY_DIR}, "csi/Deployment/controller"),
+    ],
+)
+def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(operate, name, traits, listed):
+    cluster, plugin = PkiCluster(1), "csi/DaemonSet/plugin"
+    cluster.add_workload(
+        plugin, volumes=[{"name": "registry", "hostPath": {"path": "/var/lib/kubelet/plugins_registry"}}]
+    )
+    cluster.add_workload(name, **traits)
+    cluster.clock.sleep(5)
+    run = operate(cluster)
+
+    refusal = run(*REPLACE, code=20).err
+    changes = list(cluster.changes)
+    result = run(*REPLACE, "--accept", "StalePods").out
+
+    assert (changes, cluster.rollouts) == ([], [plugin, WEB])
+    assert listed in refusal
+    assert listed in result
+    assert "--delete-emptydir-data" not in result
+
+
+@pytest.mark.parametrize("by_hand", [False, True])
+def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_without_the_network(operate, by_hand):
+    cluster = with_network_at_risk(days=(-400, -35), ca_days=(-3685, -35))
+    run, before, words = operate(cluster), files_of(cluster), (*REPLACE, "--via", "cp-1")
+
+    refusal = run(*words, code=20).err
+    stopped_at = (cluster.hosts["cp-1"].serves(), list(cluster.rollouts))
+    if by_hand:
+        cluster.workloads[NETWORK].started = cluster.time()
+    run(*words, *([] if by_hand else ["--delete-emptydir-data"]))
+
+    assert NETWORK in refusal
+    assert stopped_at == (True, [])
+    assert cluster.rollouts == ([WEB] if by_hand else [NETWORK, WEB])
+    assert_replaced(cluster, run, before)
+
+
+def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_again(operate):
+    cluster = with_network_at_risk()
+    run = operate(cluster)
+    first_remedy = run(*REPLACE, code=20).err.partition("hint: ")[2].splitlines()[0]
+    paused = run(*last_command(first_remedy), "--yes").out
+    run(*REPLACE, code=20)
+
+    cluster.workloads[NETWORK].started = cluster.time()
+    finished = run(*REPLACE)
+
+    assert NETWORK in paused
+    assert NETWORK not in finished.out + finished.err
+    assert cluster.rollouts == [WEB]
+
+
+@pytest.mark.parametrize("resumed", [False, True])
+def test_the_command_that_keep_old_prints_removes_the_old_ca(operate, resumed):
+    cluster = PkiCluster()
+    run, before = operate(cluster), files_of(cluster)
+    words = (*REPLACE, "--keep-old", "--no-restart-pods")
+    if resumed:
+        cluster.kill_after(2)
+        with pytest.raises(Crash):
+            run(*words)
+        words = ("resume", "last")
+
+    run(*last_command(run(*words).out), "--yes")
+
+    assert_replaced(cluster, run, before)
+    assert cluster.rollouts == []
+
+
+@pytest.mark.parametrize("flags", [(), ("--keep-old",)])
+def test_the_plan_names_copies_of_old_certificates_and_the_kubeconfigs_of_ci(operate, flags):
+    cluster = PkiCluster(1)
+    cluster.copies = {
+        "monitoring/Secret/etcd-client": cluster.hosts["cp-1"].files[f"{PKI}/etcd/server.crt"],
+        "ci/ConfigMap/cluster-ca": cluster.ca.pem,
+        "shop/Secret/tls": Pair("shop.example", Pair("company")).pem,
+    }
+    run = operate(cluster)
+
+    everything = run(*REPLACE, "--dry-run", *flags, code=3).err
+    of_etcd = run(*REPLACE, "--dry-run", "--only", "etcd", *flags, code=3).err
+
+    assert [name for name in cluster.copies if name in everything] == list(cluster.copies)[:2]
+    assert [name for name in cluster.copies if name in of_etcd] == ["monitoring/Secret/etcd-client"]
+    assert ("User alice" in everything, "User alice" in of_etcd) == (True, False)
+
+
+def test_a_kubelet_with_server_tls_bootstrap_gets_a_serving_certificate_from_the_new_ca(operate):
+    cluster, path = PkiCluster(1), f"{KUBELET}/kubelet-server-current.pem"
+    serving = Pair("system:node:node-1", cluster.ca, server=True)
+    cluster.hosts["node-1"].files[path] = serving.pem + serving.key
+
+    operate(cluster)(*REPLACE)
+
+    [new], [old] = cluster.hosts["node-1"].certificates(path), parse_certificates(serving.pem.decode())
+    assert new.is_issued_by(cluster.hosts["cp-1"].certificates(f"{PKI}/ca.crt")[0])
+    assert new.alternative_names == old.alternative_names

@@ -1,0 +1,131 @@
+"""What `renew` and `replace-ca` refuse before they change anything, and how to override that."""
+
+import json
+
+import pytest
+
+from tests.fakes.kubeadm_pki import CLIENT, KUBELET, MANIFESTS, PKI, PkiCluster
+from tests.scenario.commands.certificates.checks import (
+    RENEW,
+    REPLACE,
+    assert_replaced,
+    days_left,
+    files_of,
+    last_command,
+)
+
+SERVER = f"{PKI}/apiserver.crt"
+TOMORROW = (1, 366)
+
+
+def on(node, **state):
+    return lambda cluster: vars(cluster.hosts[node] if node else cluster).update(state)
+
+
+def with_stray_manifest(cluster):
+    files = cluster.hosts["cp-1"].files
+    files[f"{MANIFESTS}/kube-controller-manager.yaml.bak"] = files[f"{MANIFESTS}/kube-controller-manager.yaml"]
+
+
+@pytest.mark.parametrize("words", [RENEW, REPLACE], ids=["renew", "replace-ca"])
+@pytest.mark.parametrize(
+    ("fault", "named"),
+    [
+        (on("cp-2", lacks=["flock"]), "cp-2: flock"),
+        (on("cp-2", lacks=["curl"], kubectl=""), "cp-2: kubectl or curl"),
+        (on("cp-1", kubectl=""), "kubectl"),
+        (on("", forbidden=True), "leases is forbidden"),
+        (on("", alarm=True), "orchestrator etcd disarm"),
+        (on("cp-1", stopped=True), "orchestrator cluster start"),
+    ],
+)
+def test_a_run_that_could_not_finish_does_not_begin(operate, words, fault, named):
+    cluster = PkiCluster()
+    fault(cluster)
+
+    assert named in operate(cluster)(*words, code=20).err
+    assert cluster.changes == []
+
+
+@pytest.mark.parametrize(
+    ("fault", "named"),
+    [
+        (with_stray_manifest, "kube-controller-manager.yaml.bak"),
+        (on("", scheduler_stopped="2020-01-01T00:00:00.000000Z"), "kube-scheduler"),
+    ],
+)
+def test_a_replacement_needs_controllers_that_work_and_restart(operate, fault, named):
+    cluster = PkiCluster(1)
+    fault(cluster)
+
+    assert named in operate(cluster)(*REPLACE, code=20).err
+    assert cluster.changes == []
+
+
+@pytest.mark.parametrize("fault", [on("cp-1", kubectl=""), on("", forbidden=True), on("", alarm=True)])
+def test_the_printed_command_renews_despite_the_failed_check(operate, fault):
+    cluster = PkiCluster(1)
+    fault(cluster)
+    run = operate(cluster)
+
+    run(*last_command(run(*RENEW, code=20).err))
+
+    assert days_left(cluster, "cp-1", SERVER) == 365
+
+
+def test_an_alarm_does_not_block_the_renewal_of_expired_certificates(operate):
+    cluster = PkiCluster(1, days=(-400, -35))
+    cluster.alarm = True
+
+    said = operate(cluster)(*RENEW, "--via", "cp-1").err
+
+    assert "orchestrator etcd disarm" in said
+    assert days_left(cluster, "cp-1", SERVER) == 365
+
+
+def test_no_file_is_written_if_the_only_working_api_server_would_have_to_restart(operate):
+    cluster = PkiCluster()
+    del cluster.hosts["cp-2"].loaded[SERVER]
+    run = operate(cluster)
+
+    refusal = run(*RENEW, "cp-1", code=20).err
+    changes = list(cluster.changes)
+    run(*RENEW, "cp-1", "--skip-node", "cp-2")
+
+    assert "--skip-node cp-2" in refusal
+    assert changes == []
+
+
+def test_no_file_is_written_if_etcd_would_lose_its_quorum(operate):
+    cluster = PkiCluster(3)
+    cluster.dead_members = ("cp-4",)
+
+    assert "cp-4" in operate(cluster)(*RENEW, code=20).err
+    assert cluster.changes == []
+
+
+def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(operate):
+    cluster = PkiCluster(1, days=TOMORROW)
+    run = operate(cluster)
+
+    table = run("certificates", "--via", "cp-1").out
+    said = run("certificates", "--expires-within", "1h", "--via", "cp-1", "-o", "json", code=20)
+    run(*last_command(said.err), "--via", "cp-1", "--yes")
+
+    listed = json.loads(said.out)["certificates"]
+    assert "NOT YET VALID" in table
+    assert {each["authority"] for each in listed if each["due"]} == {False}
+    assert [days_left(cluster, "node-1", path) for path in (CLIENT, f"{KUBELET}/kubelet.crt")] == [365, 365]
+    run("certificates", "--expires-within", "300d")
+
+
+def test_a_ca_that_is_not_valid_yet_is_replaced_at_once(operate):
+    cluster = PkiCluster(days=TOMORROW, ca_days=(1, 3651))
+    run, before = operate(cluster), files_of(cluster)
+    cluster.workloads["shop/Deployment/web"].started = "2099-01-01T00:00:00Z"
+
+    refusal = run(*RENEW, "--via", "cp-1", code=20).err
+    run(*last_command(refusal), "--via", "cp-1", "--yes")
+
+    assert_replaced(cluster, run, before)
+    assert cluster.rollouts == ["shop/Deployment/web"]
