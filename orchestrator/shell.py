@@ -1,48 +1,93 @@
-"""Load shell scripts that run on hosts. Each is a file next to the module that runs it."""
+"""Load the shell scripts that run on hosts. Each is a file next to the module that runs it.
+
+Three kinds of lines in a script are read here:
+
+    . ./cluster/facts/frame.sh                     sources a library, which only defines functions and constants
+    # Parameters: plan version? packages...        names the arguments; `?` marks an optional one, and `...` a list
+    # Runs after: maintenance/etcd/with_member.sh  names scripts that prepare something, and then run this one
+
+The scripts in `Runs after` work like `env` or `timeout`: each has its own shell, takes its own parameters, and runs the
+rest of its arguments as a command.
+"""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from pathlib import Path
 
 _ROOT = Path(__file__).parent
-#: Such as `. ./cluster/facts/frame.sh; . ./maintenance/etcd/member.sh`. ShellCheck follows these lines, too.
-_NEEDS = re.compile(r"^\. \./.+\n", re.MULTILINE)
+_SOURCE = re.compile(r"^\. \./(\S+)\n", re.MULTILINE)
 _PARAMETERS = re.compile(r"^# Parameters: (.+)$", re.MULTILINE)
+_RUNS_AFTER = re.compile(r"^# Runs after: (.+)$", re.MULTILINE)
+_COMMENT_OR_BLANK = re.compile(r"^ *(#(?! Parameters: | Runs after: ).*)?\n", re.MULTILINE)
+#: A function on one line, or up to the next closing bracket in the first column.
+FUNCTION = re.compile(r"^(\w+)\(\) [({](?:.+|\n(?:.*\n)*?[)}].*)\n", re.MULTILINE)
+_WORD = re.compile(r"\w+")
 
 
 @cache
 def script(module: str, *names: str) -> str:
-    """Read a script next to `module`, which is `__file__`, or several as one. Sourced files are inlined."""
+    """Read a script next to `module`, which is `__file__`. With several names, all but the last are libraries.
+
+    The result contains the libraries. Comments and the functions that the script never calls are left out.
+    """
     known = set()
 
     def read(path: Path) -> str:
         if (path := path.resolve()) in known:
             return ""
         known.add(path)
-        text = path.read_text(encoding="utf-8")
-        return _NEEDS.sub(
-            lambda line: "".join(read(_ROOT / name) for name in re.findall(r"\./([^;\s]+)", line[0])), text
-        )
+        return _SOURCE.sub(lambda line: read(_ROOT / line[1]), path.read_text(encoding="utf-8"))
 
-    return "".join(read(Path(module).parent / name) for name in names)
+    text = "".join(read(Path(module).parent / name) for name in names)
+    return _without_unused_functions(_COMMENT_OR_BLANK.sub("", text))
+
+
+def _without_unused_functions(text: str) -> str:
+    unused = {function[1]: function[0] for function in FUNCTION.finditer(text)}
+    used_code = FUNCTION.sub("", text)
+    while called := unused.keys() & _WORD.findall(used_code):
+        used_code = "".join(unused.pop(name) for name in called)
+    return FUNCTION.sub(lambda function: "" if function[1] in unused else function[0], text)
+
+
+def chain(text: str) -> list[str]:
+    """Return the scripts that this one runs after, followed by itself."""
+    return [*(script(__file__, name) for name in " ".join(_RUNS_AFTER.findall(text)).split()), text]
 
 
 def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
     """Return the command line that runs a script with these values of its parameters.
 
-    A script lists its parameters in a line such as `# Parameters: plan version? packages...`; those of its sourced
-    files come first. `?` marks an optional one, and `...` a list. On the host they are positional, because that is how
-    a resumed run recognizes a command that an earlier release started.
+    On the host they are positional, because that is how a resumed run recognizes a command of an earlier release.
     """
-    words: list[str] = []
-    for parameter in dict.fromkeys(" ".join(_PARAMETERS.findall(text)[:2]).split()):
-        name = parameter.rstrip("?.")
-        if name in values:
-            value = values.pop(name)
-            words += [value] if isinstance(value, str) else value
-        elif parameter == name:
-            raise TypeError(f"the script needs the parameter {name}")
-    if values:
-        raise TypeError(f"the script has no parameter {', '.join(values)}")
-    return ["sh", "-c", text, "sh", *words] if words else ["sh", "-c", text]
+    argv: list[str] = []
+    unknown = set(values)
+    for each in chain(text):
+        argv += ["sh", "-c", each, "sh"]
+        for parameter in parameters(each):
+            name = parameter.rstrip("?.")
+            unknown.discard(name)
+            if name in values:
+                value = values[name]
+                argv += [value] if isinstance(value, str) else value
+            elif parameter == name:
+                raise TypeError(f"the script needs the parameter {name}")
+    if unknown:
+        raise TypeError(f"the script has no parameter {', '.join(sorted(unknown))}")
+    return argv if values else argv[:-1]  # releases started scripts without parameters without a `$0`, too
+
+
+def command_line(text: str, words: Sequence[str] = ()) -> list[str]:
+    """Return the command line of a query, whose arguments are positional. Each earlier script takes its share first."""
+    argv: list[str] = []
+    for earlier in chain(text)[:-1]:
+        count = len(parameters(earlier))
+        argv += ["sh", "-c", earlier, "sh", *words[:count]]
+        words = words[count:]
+    return [*argv, "sh", "-c", text, "sh", *words]
+
+
+def parameters(text: str) -> list[str]:
+    """Return the names of the arguments of a script, as it declares them."""
+    return " ".join(_PARAMETERS.findall(text)).split()

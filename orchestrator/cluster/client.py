@@ -27,6 +27,7 @@ from orchestrator.kube.cluster import ApiReader, ApiWriter
 from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node
 from orchestrator.kube.objects import ApiObjects
+from orchestrator.shell import command_line
 from orchestrator.transport import detached
 from orchestrator.transport.local import LocalTransport
 from orchestrator.transport.locate import network_address, provider_of
@@ -109,7 +110,7 @@ class NodeHosts:
                 if known and self.clock.now() - at < FRESH_S:
                     return known
                 invalidated = self._invalidated[node]
-            argv = ["sh", "-c", query.script, "sh", *words]
+            argv = command_line(query.script, words)
             done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=stdin or b"", repeatable=True))
             answer = done.stdout.decode(errors="replace")
             with self._mutex:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from orchestrator.cluster.facts.layout import LAYOUT, MARK, HostLayout, parse_layout
 from orchestrator.engine.host import Host, check_result
+from orchestrator.shell import command_line
 
 
 class Layouts:
@@ -23,7 +24,7 @@ class Layouts:
             one_at_a_time = self._reading.setdefault(host, threading.Lock())
         with one_at_a_time:
             if host not in self._known:
-                done = host.run(["sh", "-c", LAYOUT.script, "sh"], timeout_s=LAYOUT.timeout_s, repeatable=True)
+                done = host.run(command_line(LAYOUT.script), timeout_s=LAYOUT.timeout_s, repeatable=True)
                 self._known[host] = parse_layout(check_result(host, done).stdout.decode(errors="replace"))
             return self._known[host]
 

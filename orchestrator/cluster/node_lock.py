@@ -18,7 +18,7 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.host import Host
 from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiUnreachable, HostError, Locked
-from orchestrator.shell import script
+from orchestrator.shell import command_line, script
 
 #: For one command, like a request to an API server.
 TIMEOUT_S = 4.0
@@ -84,7 +84,7 @@ class NodeLock:
 
     def _run(self, action: str, version: str, text: str) -> str:
         words = [action, version, text, *([self._directory] if self._directory else [])]
-        argv = ["sh", "-c", _SCRIPT, "sh", *words]
+        argv = command_line(_SCRIPT, words)
         try:
             done = self._host.run(argv, timeout_s=TIMEOUT_S, repeatable=action == "read")
         except HostError as err:

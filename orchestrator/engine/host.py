@@ -141,7 +141,7 @@ class Host(Protocol):
         """The node's name."""
 
     def run(self, argv: Sequence[str], **options: Unpack[RunOptions]) -> Completed:
-        """Run a command and wait for it to exit. For a shell, use `["sh", "-c", …]`.
+        """Run a command and wait for it to exit. For a shell, use `shell.invocation`.
 
         `argv` must not contain secrets: other users of the host can read the arguments.
 

@@ -34,7 +34,7 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
-from orchestrator.shell import script
+from orchestrator.shell import command_line, script
 from orchestrator.transport import commands
 from orchestrator.transport.output import CommandOutput
 
@@ -157,7 +157,7 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
     digest = hashlib.sha256(run).hexdigest()
     same = _after_last_script(argv)
     args = [unit.directory, unit.name, shlex.join(argv), digest, "yes" if unit.systemd else "no", shlex.join(same)]
-    start = ["sh", "-c", script(__file__, "detached_start.sh"), "sh", *args]
+    start = command_line(script(__file__, "detached_start.sh"), args)
     done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)
     if done.rc == _OTHER_COMMAND:
         raise Refused(
@@ -185,7 +185,7 @@ class _JobStatus:
 
 def _read(host: Host, unit: Unit, out: int, err: int, *, wait_s: int = WATCH_S, most: int = PIECE_BYTES) -> Completed:
     args = [unit.directory, str(out), str(err), str(most), str(wait_s)]
-    argv = ["sh", "-c", script(__file__, "detached_read.sh"), "sh", *args]
+    argv = command_line(script(__file__, "detached_read.sh"), args)
     return check_result(host, host.run(argv, timeout_s=ASK_S + wait_s, repeatable=True, private=True))
 
 
@@ -212,7 +212,7 @@ def state(host: Host, unit: Unit) -> tuple[str, int]:
 
 def clean(host: Host, unit: Unit) -> None:
     """Remove the files of a command."""
-    argv = ["sh", "-c", script(__file__, "detached_clean.sh"), "sh", unit.directory]
+    argv = command_line(script(__file__, "detached_clean.sh"), [unit.directory])
     done = host.run(argv, timeout_s=ASK_S, repeatable=True)
     if done.rc == _RUNNING:
         raise Refused(

@@ -26,7 +26,7 @@ from orchestrator.errors import (
 )
 from orchestrator.kube.model import Answer
 from orchestrator.paths import fsync_file
-from orchestrator.shell import script
+from orchestrator.shell import invocation, script
 from orchestrator.transport import commands
 from orchestrator.transport.commands import Sudo
 from orchestrator.transport.output import CommandOutput
@@ -251,7 +251,7 @@ class Machine:
         return True
 
     def _find_sudo(self) -> Sudo:
-        argv = ["sh", "-c", script(__file__, "find_sudo.sh")]
+        argv = invocation(script(__file__, "find_sudo.sh"))
         match self.run(argv, timeout_s=SUDO_S, sudo=False, repeatable=True).text:
             case "root":
                 return Sudo.NONE

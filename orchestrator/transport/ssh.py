@@ -18,6 +18,7 @@ from orchestrator.child_process import ChildProcess
 from orchestrator.engine.host import Stream, T
 from orchestrator.engine.parallel import merge_errors
 from orchestrator.errors import HostError, HostLacks, HostUnreachable
+from orchestrator.shell import invocation
 from orchestrator.transport import commands, known_hosts, ssh_channel
 from orchestrator.transport.config import Hop, Route
 from orchestrator.transport.keyring import Keyring
@@ -341,7 +342,7 @@ class ProxyCommandSocket(socket.socket):
         self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  closed with the socket
         with theirs:
             self._process: ChildProcess[bytes] = ChildProcess(
-                ["sh", "-c", f"exec {command}"],
+                invocation(f"exec {command}"),
                 stdin=theirs.fileno(),
                 stdout=theirs.fileno(),
                 stderr=self._stderr,

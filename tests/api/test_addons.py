@@ -6,8 +6,9 @@ import shutil
 import pytest
 
 from orchestrator.cluster.facts import queries
+from orchestrator.shell import command_line
+from tests.fakes.controlplanehost import Below
 from tests.fakes.hosts import machine
-from tests.fakes.restorehost import Below
 from tests.fakes.situations import found, only, situation
 
 pytestmark = pytest.mark.api
@@ -66,7 +67,7 @@ def test_lost_settings_and_a_policy_message_come_from_the_api_server(plane, worl
     })  # fmt: skip
 
     def ask():
-        done = host.run(["sh", "-c", queries.ADDONS.script, "sh", "v1.36.3", ""], timeout_s=60.0)
+        done = host.run(command_line(queries.ADDONS.script, ["v1.36.3", ""]), timeout_s=60.0)
         assert done.rc == 0, done.stderr
         return situation(addons=done.text)
 

@@ -18,6 +18,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.errors import ApiError
 from orchestrator.maintenance.forecast.replacements import RiskKind
 from orchestrator.maintenance.forecast.survey import survey_replacements
+from orchestrator.shell import command_line
 from tests.fakes.kubeadm_pki import Pair, kubeconfig_text
 
 pytestmark = pytest.mark.api
@@ -37,7 +38,7 @@ class ControlPlaneHost:
         self._environ = {"PATH": f"{directory}:{os.environ['PATH']}", "HOME": str(directory)}
 
     def ask(self, node, query, *words, stdin=None):
-        argv, body = ["sh", "-c", query.script, "sh", *words], stdin.read_text() if stdin else ""
+        argv, body = command_line(query.script, words), stdin.read_text() if stdin else ""
         return subprocess.run(argv, env=self._environ, input=body, capture_output=True, text=True, check=True).stdout
 
 

@@ -45,8 +45,9 @@ class Member:
         self.client = f"{plane.etcd_binaries}/etcdctl --endpoints=http://{tier.ADDRESS}:{plane.ports.etcd} -w json"
 
     def ask(self, node, query, *words):
-        script = f'{scripts.whole("cluster/facts/frame.sh")}etcdctl() {{ {self.client} "$@"; }}\n'
-        script += scripts.alone("maintenance/backups/decryption/list_stored.sh").replace("--limit=500", "--limit=50")
+        client = f'etcdctl() {{ {self.client} "$@"; }}\nuse_external_member() {{ :; }}\n'
+        listing = scripts.alone("maintenance/backups/decryption/list_stored.sh").replace("--limit=500", "--limit=50")
+        script = scripts.using("cluster/facts/frame.sh", client + listing)
         return subprocess.run(["sh", "-c", script, "sh", *words], capture_output=True, text=True, check=True).stdout
 
 

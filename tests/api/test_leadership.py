@@ -1,35 +1,29 @@
 """A control plane that reboots gives its leadership back: the real kubectl changes a real lease."""
 
-import socket
-import subprocess
-
 import pytest
 
 from tests.fakes import scripts
+from tests.fakes.shellhost import ShellHost
 
 pytestmark = pytest.mark.api
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
-REBOOT = scripts.alone("maintenance/system/reboot.sh")
-#: Nothing ends here, and the lease is another one than that of the control plane's own controller manager.
-AROUND = """
-systemctl() { :; }
-runs() { :; }
-pids_of() { :; }
-kill() { :; }
-unit_of() { :; }
-stop_api_server() { :; }
-own_api() { "$KUBECTL" --kubeconfig="$KUBECONFIG" $(echo "$@" | sed 's/kube-controller-manager/left/'); }
-"""
+REBOOT = scripts.whole("maintenance/system/reboot.sh")
+#: It asks for another lease than that of the control plane's own controller manager.
+KUBECTL = """shift 2; exec {kubectl} --kubeconfig={kubeconfig} $(echo "$@" | sed 's/kube-controller-manager/left/')"""
 
 
-@pytest.mark.parametrize(("host", "kept"), [(socket.gethostname(), False), ("another-host", True)])
-def test_lease_held_by_this_host_loses_its_holder(plane, load, host, kept):
+@pytest.mark.parametrize(("holder", "kept"), [("cp-1", False), ("another-host", True)])
+def test_lease_held_by_this_host_loses_its_holder(plane, load, tmp_path, holder, kept):
     rest = {"leaseDurationSeconds": 15}
-    spec = {"holderIdentity": f"{host}_1b2c", **rest}
+    spec = {"holderIdentity": f"{holder}_1b2c", **rest}
     load.attempt("DELETE", f"{LEASES}/left")
     load.ask("POST", LEASES, {"metadata": {"name": "left"}, "spec": spec})
-    env = {"PATH": "/usr/bin:/bin", "KUBECTL": str(plane.kubectl), "KUBECONFIG": str(plane.kubeconfig)}
+    host = ShellHost(tmp_path, "systemctl")
+    host.shares_network, host.shared_directories = True, (plane.kubectl.resolve().parent, plane.kubeconfig.parent)
+    host.program("hostname", "echo cp-1")
+    host.program("kubectl", KUBECTL.format(kubectl=plane.kubectl.resolve(), kubeconfig=plane.kubeconfig))
+    host.start_static_pod("kube-apiserver")
 
-    subprocess.run(["sh", "-c", AROUND + REBOOT], env=env, check=True)
+    host.do(REBOOT)
 
     assert load.get(f"{LEASES}/left")["spec"] == (spec if kept else rest)

@@ -20,10 +20,11 @@ def test_single_member_is_healthy_and_with_two_members_the_cause_is_quoted(tmp_p
     certificate, key = certificates.issue("127.0.0.1")
     old, new = (f"https://{address}:{ports.etcd}" for address in ("127.0.0.1", "127.0.0.2"))
     client = f"{binaries}/etcdctl --endpoints={old} --cacert={certificates.ca_file} --command-timeout=2s -w json"
-    prelude = f'{scripts.whole("cluster/facts/frame.sh")}etcdctl() {{ {client} "$@"; }}\n'
+    prelude = f'etcdctl() {{ {client} "$@"; }}\n' + scripts.alone("maintenance/etcd/ask_members.sh")
 
-    def run(script):
-        return subprocess.run(["sh", "-c", prelude + script], capture_output=True, text=True, check=False)
+    def run(command):
+        script = scripts.using("cluster/facts/frame.sh", prelude + command)
+        return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
 
     etcd = Daemon("etcd", tmp_path / "etcd.pid", tmp_path / "etcd.log")
     etcd.start([
@@ -33,9 +34,9 @@ def test_single_member_is_healthy_and_with_two_members_the_cause_is_quoted(tmp_p
     ])  # fmt: skip
     try:
         wait_for("etcd", lambda: run("etcdctl endpoint health").returncode == 0, timeout_s=120, pause_s=0.1, remedy="")
-        alone = parse_etcd(run(scripts.alone("maintenance/etcd/ask_members.sh")).stdout)
+        alone = parse_etcd(run("ask_members").stdout)
         assert run("etcdctl member add second --learner --peer-urls=http://127.0.0.1:1").returncode == 0
-        with_second = parse_etcd(run(scripts.alone("maintenance/etcd/ask_members.sh")).stdout)
+        with_second = parse_etcd(run("ask_members").stdout)
     finally:
         etcd.stop()
 

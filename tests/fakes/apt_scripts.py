@@ -1,8 +1,21 @@
 """The scripts and queries of hosts with apt, as the steps put them together."""
 
 from orchestrator.commands.upgrade.steps import RESTART_KUBELET
+from orchestrator.maintenance.packages import sources
 from orchestrator.maintenance.packages.sources import APT
+from tests.fakes.shellhost import ShellHost
 
 OFFERS, PREFLIGHT = APT.offers, APT.preflight
-PREFETCH, SET_REPOSITORY, INSTALL = (APT.script(name) for name in ("prefetch", "repository", "install"))
-INSTALL_AND_RESTART, INSTALL_KUBELET, DOWNGRADE = APT.install(), APT.install(RESTART_KUBELET), APT.install(older=True)
+PREFETCH, SET_REPOSITORY, INSTALL = APT.script("prefetch"), APT.script("repository"), APT.install()
+INSTALL_AND_RESTART, INSTALL_KUBELET = APT.install(sources.INSTALL_AND_RESTART), APT.install(RESTART_KUBELET)
+DOWNGRADE = APT.install(sources.INSTALL_AND_RESTART, older=True)
+#: A fake apt-get for which the packages are not downloaded yet.
+NOT_FETCHED = """case "$*" in *" --print-uris "*) echo "'http://a/kubelet.deb' kubelet.deb 9"; exit ;; esac
+"""
+
+
+def host_with_fake_apt(root):
+    """Return a host whose apt, systemd and kubeadm only record their arguments."""
+    host = ShellHost(root, "apt-mark", "dpkg", "systemctl", "kubeadm", "dpkg-deb", "ctr", "apt-cache")
+    host.program("apt-get", NOT_FETCHED)
+    return host

@@ -1,25 +1,24 @@
-"""apt and dpkg directories in a mount namespace: the real tools change packages, but not on this machine."""
+"""A `ShellHost` with the real apt and dpkg, and packages and repositories for it."""
 
 import hashlib
-import shutil
 import subprocess
 import tempfile
 from pathlib import Path
 
-from orchestrator.transport.commands import with_timeout
+from tests.fakes.shellhost import ShellHost
 
 PARTS = (
     *(f"etc/apt/{part}" for part in ("sources.list.d", "preferences.d", "apt.conf.d", "auth.conf.d", "trusted.gpg.d")),
     *("var/lib/apt/lists/partial", "var/cache/apt/archives/partial"),
     *(f"var/lib/dpkg/{part}" for part in ("info", "updates", "triggers")),
-    "run",
+    "var/log/apt",
 )
-WITHIN = """
-root=$1 before=$2; shift 2
-for part in etc/apt var/lib/apt var/cache/apt var/lib/dpkg run; do mount --bind "$root/$part" "/$part" || exit 99; done
-eval "$before" || exit 98
-exec "$@"
-"""
+#: apt and dpkg, what they call, and what tests need to prepare a host.
+TOOLS = (
+    "apt-cache", "apt-config", "apt-get", "apt-key", "apt-mark", "dpkg", "dpkg-deb", "dpkg-query", "dpkg-split",
+    "dpkg-trigger", "expr", "findfs", "findmnt", "gpg", "gpgconf", "gpgv", "ldconfig", "mount", "python3",
+    "start-stop-daemon",
+)  # fmt: skip
 #: Each minor with its version, and its dependencies.
 VERSIONS = {"1.36": "1.36.3", "1.37": "1.37.2"}
 
@@ -70,34 +69,19 @@ def publish(directory, suite, index):
     (directory / "Release").write_text(f"{text}SHA256:\n {digest} {len(index.encode())} Packages\n")
 
 
-class AptHost:
-    """A host that differs from this machine only in its packages. It can start as a copy of another."""
+class AptHost(ShellHost):
+    """A host with this machine's apt and dpkg, and no packages. Repositories are on loopback or in temporary files."""
 
-    def __init__(self, root, *, like=None):
-        self.root = root
-        if like:
-            shutil.copytree(like.root, root)
-            return
+    shares_network = shares_processes = True
+    shared_directories = (tempfile.gettempdir(),)
+
+    def _install(self):
+        super()._install()
+        self.add_tools(*TOOLS)
+        self.add_directories("lib", "apt", "dpkg", "python3*")
+        self.add_directories("share", "dpkg")
         for part in PARTS:
-            (root / part).mkdir(parents=True)
-        (root / "var/lib/dpkg/status").touch()
-
-    def write(self, path, text):
-        (self.root / path.lstrip("/")).write_text(text)
-
-    def read(self, path):
-        return (self.root / path.lstrip("/")).read_text()
-
-    def run(self, script, *words, before="", stdin=""):
-        """Run a script after a line that prepares the host, and return the result."""
-        argv = with_timeout(["sh", "-c", script, "sh", *words], timeout_s=60.0)
-        line = ["unshare", "--mount", "--propagation", "private", "sh", "-c", WITHIN, "sh", str(self.root), before]
-        return subprocess.run(
-            [*line, *argv], input=stdin, capture_output=True, check=False, text=True, errors="surrogateescape"
-        )
-
-    def do(self, line):
-        """Run a command on the host, as an administrator would."""
-        done = self.run(line)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+            self.path(part).mkdir(parents=True)
+        self.write("/var/lib/dpkg/status")
+        self.write("/etc/os-release", 'ID=debian\nPRETTY_NAME="Debian GNU/Linux 12 (bookworm)"\n')
+        self.write("/etc/passwd", "root:x:0:0::/root:/bin/sh\n_apt:x:42:65534::/nonexistent:/bin/false\n")

@@ -5,6 +5,7 @@ import subprocess
 
 from lab import cache, host, rootfs, rpms
 from lab.processes import run
+from orchestrator.shell import command_line
 from orchestrator.transport.commands import with_timeout
 
 WITH_DNF_5 = "dnf5,rpm,createrepo-c,gpg,procps,curl"
@@ -88,7 +89,7 @@ class DnfHost:
 
     def run(self, script, *words, before=""):
         """Run a script, and return the result."""
-        argv = with_timeout(["sh", "-c", script, "sh", *words], timeout_s=60.0)
+        argv = with_timeout(command_line(script, words), timeout_s=60.0)
         within = ["unshare", "--mount-proc", "--pid", "--fork", "--kill-child", "sh", "-c", WITHIN, "sh"]
         return subprocess.run(
             [*within, _system(self.major), self.place, *argv], capture_output=True, check=False, text=True

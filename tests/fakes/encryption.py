@@ -8,6 +8,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, mod
 from nacl.secret import SecretBox
 
 from orchestrator.maintenance.backups.decryption.facts import FIND_CONFIGURATION, LIST_STORED, READ_CONFIGURATION
+from orchestrator.shell import command_line
 from tests.fakes.services import section
 
 OLD, NEW = (base64.b64encode(bytes(range(start, start + 32))).decode() for start in (200, 100))
@@ -39,7 +40,7 @@ def encrypted(kind, name, secret=OLD, etcd_key=SECRET):
 
 def read_on_host(*words):
     """Run the real script on a file of this machine."""
-    argv = ["sh", "-c", READ_CONFIGURATION.script, "sh", *map(str, words)]
+    argv = command_line(READ_CONFIGURATION.script, [str(word) for word in words])
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 

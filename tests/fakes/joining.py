@@ -17,6 +17,7 @@ from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBEL
 from orchestrator.maintenance.packages.sources import DNF
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
+from tests.fakes.scripts import unchained
 from tests.fakes.time import FakeClock
 from tests.fakes.unfinished import states_answer
 
@@ -167,6 +168,7 @@ class Joining:
         return done
 
     def _ran(self, name, argv, stdin):
+        argv = unchained(argv)
         what = SCRIPTS.get(argv[2], "kubectl")
         self.ran.append((name, what, *argv[4:]))
         if what in self.fails:

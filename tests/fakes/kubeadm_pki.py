@@ -35,6 +35,7 @@ from orchestrator.shell import script
 from tests.fakes.crash import Crash
 from tests.fakes.lease import FakeLeases
 from tests.fakes.pki_workloads import Workload, list_objects, listed_rows
+from tests.fakes.scripts import unchained
 from tests.fakes.time import FakeClock
 from tests.fakes.unfinished import states_answer
 
@@ -179,6 +180,7 @@ class PkiHost:
         return self.files[path]
 
     def run(self, argv, *, stdin=b"", **options):
+        argv = unchained(argv)
         if argv[2] == CLEAR:
             self.cluster.left.discard((self.name, argv[4].rpartition("/")[2]))
             return Completed(tuple(argv), 0, b"", b"", 0.0)

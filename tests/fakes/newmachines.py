@@ -8,6 +8,7 @@ from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiUnreachable
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
 from tests.fakes.recoverysets import answer
+from tests.fakes.scripts import unchained
 from tests.fakes.site_answers import without_restore_tool
 
 SCRIPTS = {
@@ -33,6 +34,7 @@ class NewMachine:
         self.heads, self.changes, self.ran, self.files, self.fails = [], {}, [], {}, ""
 
     def run(self, argv, *, timeout_s, repeatable=False, **_):
+        argv = unchained(argv)
         what = SCRIPTS[argv[2]]
         self.ran.append((what, *argv[4:]))
         if what == self.fails:

@@ -244,7 +244,7 @@ class PowerWriter(FakeHands):
 
         commands = {
             'end_container "${container': ("halt", lambda: cluster.halt(host, *argv[4:])),
-            'do let_go "$unit"': ("wake", lambda: cluster.wake(host, *argv[4:])),
+            'do release "$unit"': ("wake", lambda: cluster.wake(host, *argv[4:])),
             "umount --lazy": note("unmount", mounts=[]),
             "systemctl poweroff": note("poweroff", powers_off=True),
             "cat >": note("record", record=stdin.decode()),

@@ -6,6 +6,7 @@ from orchestrator.engine.host import Completed
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.queries import ETCD
 from orchestrator.maintenance.machines.remove.steps import KUBELET, LEFT, RESET, SERVER, START_KUBELET, STOP_API_SERVER
+from tests.fakes.scripts import unchained
 from tests.fakes.site import FakeHost, FakeSite
 from tests.fakes.site_answers import ID, _section, answer
 from tests.fakes.site_world import SiteWorld
@@ -126,9 +127,9 @@ class LeavingHost(FakeHost):
         if argv == START_KUBELET:
             self._life.effect(("start kubelet", self.name), lambda: self._site.start(self._machine))
             return Completed(tuple(argv), 0, b"", b"", 0.1)
-        if argv[:3] != ["sh", "-c", ETCDCTL]:
+        if unchained(argv)[:3] != ["sh", "-c", ETCDCTL]:
             return super().run(argv, timeout_s=timeout_s, **how)
-        words = argv[5:]
+        words = unchained(argv)[5:]
         done = self._life.effect(("etcdctl", *words), lambda: self._site.change(self.name, words))
         return Completed(tuple(argv), *done, 0.1)
 

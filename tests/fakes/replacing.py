@@ -1,13 +1,11 @@
-"""Three etcd members, one of them lost. Its host is a directory, in which the real scripts run.
+"""Three etcd members, one of them lost. Its host is a `ShellHost`, on which the real scripts run.
 
 Its kubelet is simple: a static pod runs while its manifest is in the kubelet's directory. etcd is as strict as the real
 one: it only joins with the exact member list and an empty directory, and only voters list the members.
 """
 
 import json
-import os
 import stat
-import subprocess
 
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.commands.etcd.replace_member import steps as replacement
@@ -15,13 +13,13 @@ from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
 from orchestrator.engine.host import Completed
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_HASH, ETCD_HOST
-from tests.fakes.processes import told_by_pidof
+from tests.fakes.controlplanehost import ControlPlaneHost
+from tests.fakes.scripts import unchained
 from tests.fakes.site import FakeHost, FakeSite
 from tests.fakes.site_answers import ID, _section, answer
 from tests.fakes.site_world import SiteWorld
 
 LOST = "cp-3"
-PLACES = ("/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet", "/var/log/pods")
 SCRIPTS = {
     replacement.StopMember.shell: "stop",
     replacement.StartMember.shell: "start",
@@ -34,12 +32,9 @@ SCRIPTS = {
 #: Log entries that the leader sends between two polls of a learner.
 SENT = 3000
 
-_PIDOF = r"""
-[ "$1" != -s ] || shift
-manifest=ROOT/etc/kubernetes/manifests/$1.yaml
-[ -f "$manifest" ] || exit 1
-[ "$1" != etcd ] || [ ! -e ROOT/refuses ] || grep -q -F -- "$(cat ROOT/joins)" "$manifest" || exit 1
-echo 4194401  # outside the valid range
+#: etcd stays up only if its data is good, or if its manifest has the current member list.
+_STARTS = """#!/bin/sh
+[ "$1" != etcd ] || [ ! -e /refuses ] || grep -q -F -f /joins /etc/kubernetes/manifests/etcd.yaml
 """
 
 
@@ -47,7 +42,7 @@ class Ring(FakeSite):
     """The cluster.
 
     Attributes:
-        root: The host's own directory.
+        shell: The host of the lost member.
         listed: Members, by id: name, peer URL, whether it votes.
         joined: The member ID with which the lost member runs; None if it is not running.
         behind: Entries that it lacks.
@@ -62,11 +57,11 @@ class Ring(FakeSite):
 
     def __init__(self, clock, kept, **site):
         super().__init__(clock, kept, **site)
-        self.root = kept.parent / "host"
+        self.shell = ControlPlaneHost(kept.parent / "lost")
         self.listed = {number: [m.name, self.peer(m.name), True] for number, m in enumerate(self.planes(), start=1)}
         self.joined, self.behind, self.silent, self.complaint, self.refuses = None, 0, set(), "", True
         self.room, self.garbled, self.half, self.etcd = 30_000_000_000, set(), False, "3.6.8"
-        self.programs()
+        self.shell.write("/starts", _STARTS, 0o755)
         self.manifest = f"""apiVersion: v1
 kind: Pod
 spec:
@@ -84,7 +79,6 @@ spec:
     name: etcd-data
 """
         pods = self.at("/etc/kubernetes/manifests")
-        pods.mkdir(parents=True)
         for name in STATIC:
             (pods / f"{name}.yaml").write_text(self.manifest if name == "etcd" else f"# {name}\n")
         (pods / "etcd.yaml").chmod(0o600)
@@ -93,26 +87,8 @@ spec:
         self.at("/var/log/pods/kube-system_etcd-cp-3_u1").mkdir(parents=True)
         self.turn()
 
-    def programs(self):
-        self.bin = self.root / "bin"
-        self.bin.mkdir(parents=True)
-        self.program("pidof", _PIDOF.replace("ROOT", str(self.root)))
-        self.program("mountpoint", f"[ -e {self.root}/mounted ]")
-        # Processes follow the manifests. The kubelet stays stopped until it is started again.
-        self.program(
-            "systemctl",
-            f'case "$1" in is-active) [ ! -e {self.root}/halted ];; stop) touch {self.root}/halted;; '
-            f"start) rm -f {self.root}/halted;; esac",
-        )
-        self.program("sync", "exit 0")
-
-    def program(self, name, text):
-        path = self.bin / name
-        path.write_text(f"#!/bin/sh\n{text}\n")
-        path.chmod(0o755)
-
     def at(self, path):
-        return self.root / path[1:]
+        return self.shell.path(path)
 
     def write(self, path, text):
         self.at(path).parent.mkdir(parents=True, exist_ok=True)
@@ -131,8 +107,8 @@ spec:
 
     def turn(self):
         """Let its kubelet and its etcd make progress."""
-        (self.root / "joins").write_text(f"--initial-cluster={self.cluster()}\n")
-        refuses = self.root / "refuses"
+        self.at("/joins").write_text(f"--initial-cluster={self.cluster()}\n")
+        refuses = self.at("/refuses")
         refuses.touch() if self.refuses else refuses.unlink(missing_ok=True)
         pods, pod = self.at("/etc/kubernetes/manifests"), self.at("/var/lib/kubelet/pods/u1")
         there = (pods / "etcd.yaml").exists()
@@ -260,12 +236,13 @@ class Member(FakeHost):
     """A host."""
 
     def run(self, argv, *, timeout_s, **how):
-        script = argv[2] if argv[:2] == ["sh", "-c"] else ""
+        words = unchained(argv)
+        script = words[2] if words[:2] == ["sh", "-c"] else ""
         if script in SCRIPTS:
             assert self.name == LOST
             return self._done(argv, self._life.effect((SCRIPTS[script], self.name), lambda: self._run(argv)))
         if script == ETCDCTL:
-            words = argv[5:]
+            words = words[5:]
             assert self.name != LOST
             return self._done(argv, self._life.effect(tuple(words[:2]), lambda: self._site.change(words)))
         return super().run(argv, timeout_s=timeout_s, **how)
@@ -274,18 +251,9 @@ class Member(FakeHost):
         self._site.turn()
         return Completed(tuple(argv), *outcome, 0.1)
 
-    def _run(self, argv, path=""):
-        here = [self._here(word) for word in argv]
-        environ = {**os.environ, "PATH": f"{self._site.bin}:{os.environ['PATH']}"}
-        done = subprocess.run(here, env=environ, capture_output=True, timeout=300, check=False)
-        return done.returncode, done.stdout.replace(str(self._site.root).encode(), b""), done.stderr
-
-    def _here(self, text):
-        """Translate the host's paths in `text` to local ones. Paths in a manifest are the host's own."""
-        text = told_by_pidof(text)
-        for place in PLACES:
-            text = text.replace(place, f"{self._site.root}{place}")
-        return text.replace('-s "$file"', f'-s "{self._site.root}$file"')
+    def _run(self, argv):
+        done = self._site.shell.execute(argv)
+        return done.returncode, done.stdout, done.stderr
 
     def _answer(self, query, words):
         self._site.turn()
@@ -294,9 +262,8 @@ class Member(FakeHost):
         if query is ETCD_HOST:
             return self._site.own(self.name)
         if query is MEMBER_HOST:
-            rc, out, err = self._run(["sh", "-c", query.script, "sh", *words])
-            assert rc == 0, err
-            return out.decode().removesuffix("@@whole\n") if self._site.half else out.decode()
+            out = self._site.shell.ask(self.name, query, *words)
+            return out.removesuffix("@@whole\n") if self._site.half else out
         if query is ETCD_HASH and self.name not in self._site.answering().values():
             return _section("end", text="")
         return answer(self._machine, query, words, self._site.clock.wall())
@@ -328,4 +295,4 @@ class RingWorld(SiteWorld):
         """The files next to the host's manifests and data, without the plan's name."""
         found = [*self.site.at("/var/lib").iterdir(), *self.site.at("/etc/kubernetes").iterdir()]
         names = {path.name.replace("replace-1", "") for path in found}
-        return sorted(names - {"etcd", "kubelet", "manifests", "pki"})
+        return sorted(names - {"etcd", "kubelet", "manifests", "orchestrator", "pki"})

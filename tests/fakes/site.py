@@ -38,6 +38,7 @@ from orchestrator.maintenance.storage.destinations.url import open_store
 from tests.fakes.apt_scripts import SET_REPOSITORY
 from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView
 from tests.fakes.crash import Life
+from tests.fakes.scripts import unchained
 from tests.fakes.site_answers import answer
 from tests.fakes.site_machines import KEYS, FakeMachine
 from tests.fakes.site_rules import Rules
@@ -467,6 +468,7 @@ class FakeHost:
     def run(
         self, argv, *, timeout_s, stdin=b"", sudo=True, repeatable=False, private=False, stdout_to=None, on_line=None
     ):
+        argv = unchained(argv)
         with self._reached():
             query = next((q for q in DEFINED if argv[2:3] == [q.script]), None)
             if argv[0] == "env":

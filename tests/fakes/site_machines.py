@@ -29,6 +29,7 @@ from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
+from tests.fakes.scripts import unchained
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
 ENDPOINT = "https://api.example.org:6443"
@@ -334,6 +335,7 @@ class FakeMachine:
     def _program(self, argv, errand):  # noqa: C901, PLR0911  one case for each command
         if tuple(argv) in self.taught:
             return self.taught[tuple(argv)](errand)
+        argv = unchained(argv)
         if argv[2:3] == [WITH_DETOUR]:
             self.detours += 1
             return self._program(argv[4:], errand)

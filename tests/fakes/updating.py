@@ -34,7 +34,7 @@ class Node:
         return Completed(tuple(argv), done.returncode, done.stdout.encode(), done.stderr.encode(), 0.0)
 
     def run_to_completion(self, node, argv, job, **_):
-        done = self.machine.run(argv[2], *argv[4:], before=self.before)
+        done = self.machine.run('exec "$@"', *argv, before=self.before)
         self.jobs[job] = JobStatus("ended", done.returncode)
         return Completed(tuple(argv), done.returncode, done.stdout.encode(), done.stderr.encode(), 0.0)
 

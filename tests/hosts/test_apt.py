@@ -256,8 +256,7 @@ def test_a_killed_installation_is_finished_though_the_settings_were_there_before
     host.write(settings, "of the cluster")
     host.do(f"dpkg --unpack {packages}/containerd_1.7_all.deb")
 
-    # This machine may have `force-confold` in its own settings.
-    done = host.run(INSTALL, "", "", "containerd", before="mount -t tmpfs none /etc/dpkg/dpkg.cfg.d")
+    done = host.run(INSTALL, "", "", "containerd")
 
     assert done.returncode == 0, done.stderr
     assert "exited with" not in done.stdout
@@ -291,7 +290,8 @@ def test_downgrade_leaves_dependencies_alone(installed, mirror):
     host.run(SET_REPOSITORY, "1.36")
 
     wanted = ("kubelet=1.36.3-*", "kubectl=1.36.3-*")
-    done = host.run(DOWNGRADE, "kubelet", LIST, *wanted, before="mount --bind /usr/bin/true /usr/bin/systemctl")
+    host.program("systemctl")
+    done = host.run(DOWNGRADE, "kubelet", LIST, *wanted)
 
     assert done.returncode == 0, done.stderr
     assert look(host).packages["kubelet"].revision == "1.36.3-1.1"
@@ -299,7 +299,7 @@ def test_downgrade_leaves_dependencies_alone(installed, mirror):
 
 def test_another_directory_is_used_if_var_tmp_is_noexec(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
-    script = scripts.whole("maintenance/packages/apt/sandbox.sh") + 'echo "$dir"'
+    script = scripts.using("maintenance/packages/apt/sandbox.sh", 'make_sandbox "$1"; echo "$dir"')
 
     there = host.run(script, "1.37").stdout
     hardened = host.run(script, "1.37", before="mount -t tmpfs -o noexec tmpfs /var/tmp").stdout

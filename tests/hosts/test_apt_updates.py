@@ -111,9 +111,9 @@ def test_security_is_refused_without_a_security_archive(host, tmp_path):
 def test_updates_that_restart_the_hosts_own_network_service_are_known(host, runs, restarts):
     """Debian's systemd does so: networkd then removes the routes of pods."""
     host.write("/var/lib/dpkg/info/plain.postinst", "_systemctl try-restart systemd-networkd.service || true\n")
-    host.write("/run/systemctl", f"#!/bin/sh\necho '{runs}.service loaded active running Network Configuration'\n")
+    host.program("systemctl", f"echo '{runs}.service loaded active running Network Configuration'\n")
 
-    found = updates(host, before="chmod 755 /run/systemctl; PATH=/run:$PATH; export PATH")
+    found = updates(host)
 
     assert set(found.restarts) == restarts
 
@@ -176,10 +176,10 @@ def test_a_download_that_does_not_fit_is_refused_before(host):
     ['ID=alpine\nPRETTY_NAME="Alpine Linux v3.22"', "ID=suse\nID_LIKE='opensuse'\nPRETTY_NAME='Alpine Linux v3.22'"],
 )
 def test_another_system_is_refused_by_name(host, release):
-    host.write("/etc/apt/release", f"{release}\n")
+    host.write("/etc/os-release", f"{release}\n")
 
     with pytest.raises(Refused, match=r"Alpine Linux v3\.22"):
-        updates(host, before="mount --bind /etc/apt/release /etc/os-release")
+        updates(host)
 
 
 def versions(host):

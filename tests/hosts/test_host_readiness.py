@@ -33,9 +33,7 @@ tmpfs /srv/tmp tmpfs defaults 0 0
 /swap.old none swap sw,noauto 0 0
 # /swap.out none swap sw 0 0
 """
-#: A machine that is not a container.
-BARE = """
-mkdir /run/bin; ln -s /bin/false /run/bin/systemd-detect-virt; PATH=/run/bin:$PATH; export PATH
+MOUNTS = """
 mount -t tmpfs tmpfs /var/lib; mkdir /var/lib/etcd /var/lib/kubelet; mount -t tmpfs tmpfs /var/lib/etcd
 """
 
@@ -66,9 +64,9 @@ def test_who_locks_the_packages_is_reported(host):
 
 
 def test_swap_and_lost_disks_in_fstab_are_reported(host):
-    host.write("/etc/apt/fstab", FSTAB)
+    host.write("/etc/fstab", FSTAB)
 
-    reported = found(host, before="mount --bind /etc/apt/fstab /etc/fstab")
+    reported = found(host)
 
     [swap] = [text for check, text in reported if check == "SwapReturns"]
     assert swap.endswith(": /swap.img in /etc/fstab")
@@ -79,26 +77,21 @@ def test_swap_and_lost_disks_in_fstab_are_reported(host):
 
 
 def test_manually_mounted_data_disk_is_reported(host):
-    mounts = {text.split()[0] for check, text in found(host, before=BARE) if check == "MountedByHand"}
+    mounts = {text.split()[0] for check, text in found(host, before=MOUNTS) if check == "MountedByHand"}
 
     assert mounts == {"/var/lib/etcd", "/var/lib"}
-
-
-#: As on a host where all services run.
-RUNNING = "mkdir /run/bin; ln -s /bin/true /run/bin/systemctl; PATH=/run/bin:$PATH; export PATH"
 
 
 def test_settings_with_which_sshd_would_not_start_again_are_reported_with_its_error(host, tmp_path):
     """The host would boot, and nobody would reach it."""
     config = sshd.create(tmp_path / "sshd").directory / "sshd_config"
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin/sshd").write_text(f'#!/bin/sh\nexec {testtools.openssh()}/sshd -f {config} "$@"\n')
-    (tmp_path / "bin/sshd").chmod(0o755)
-    with_sshd = f"{RUNNING}; PATH={tmp_path}/bin:$PATH"
+    host.shared_directories += (testtools.openssh().parent,)
+    host.program("systemctl")  # all services run
+    host.program("sshd", f'exec {testtools.openssh()}/sshd -f {config} "$@"')
 
-    found_now = found(host, before=with_sshd)
+    found_now = found(host)
     config.write_text("PermitRotLogin no\n")
-    changed = found(host, before=with_sshd)
+    changed = found(host)
 
     assert [text for check, text in found_now if check == "WouldNotStart"] == []
     [text] = [text for check, text in changed if check == "WouldNotStart"]

@@ -30,8 +30,8 @@ def laid_out(request, program, home):
         real.kubectl(
             "label", "nodes", "-l", "node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/etcd=true"
         )
-        script = (
-            scripts.whole("cluster/facts/services_unit.sh") + Path(__file__).with_name(f"as_{program}.sh").read_text()
+        script = scripts.using(
+            "cluster/facts/services_unit.sh", Path(__file__).with_name(f"as_{program}.sh").read_text()
         )
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda name: lab("ssh", name, "--", "sh -eu", stdin=script.encode()), names))

@@ -17,6 +17,7 @@ from lab.bench.measure import at_rest, percentile, probing
 from lab.state import Shape
 from orchestrator.commands.upgrade.try_data.command import TRY_DATA
 from orchestrator.commands.upgrade.try_data.facts import parse_try
+from orchestrator.shell import command_line
 from tests.lab import planted_data as planted
 from tests.lab.planted_data import described, pod_spec, workload
 from tests.lab.real import until
@@ -171,7 +172,7 @@ def test_the_servers_of_later_versions_start_on_the_copy_too(site, version):
         "-F",
         str(ssh.config(site.real.cluster)),
         site.plane,
-        shlex.join(["sh", "-c", TRY_DATA.script, "sh", "", "", ""]),
+        shlex.join(command_line(TRY_DATA.script, ["", "", ""])),
     ]
 
     with (programs.control_plane(version) / "kube-apiserver").open("rb") as program:

@@ -7,7 +7,11 @@ import subprocess
 from orchestrator.transport.commands import write_file
 from tests.fakes import scripts
 
-AT_EXIT = scripts.whole("at_exit.sh")
+
+def with_library(code):
+    return scripts.using("at_exit.sh", code)
+
+
 #: Fails a test that would wait forever.
 PATIENCE_S = 60
 
@@ -19,7 +23,7 @@ def started(*argv):
 
 def test_second_signal_does_not_interrupt_the_cleanup():
     script = "at_exit 'echo cleaning; cat'; echo begun; while :; do :; done"
-    with started("sh", "-c", AT_EXIT + script) as shell:
+    with started("sh", "-c", with_library(script)) as shell:
         said = []
         for _ in range(2):
             said.append(shell.stdout.readline())
@@ -31,7 +35,7 @@ def test_second_signal_does_not_interrupt_the_cleanup():
 
 def test_shell_cleans_up_when_its_reader_is_gone(tmp_path):
     (tmp_path / "secret").touch()
-    with started("sh", "-c", AT_EXIT + "at_exit 'rm \"$0\"'; while :; do echo; done", tmp_path / "secret") as shell:
+    with started("sh", "-c", with_library("at_exit 'rm \"$0\"'; while :; do echo; done"), tmp_path / "secret") as shell:
         shell.stdout.close()
         shell.wait(PATIENCE_S)
 

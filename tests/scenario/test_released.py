@@ -107,7 +107,7 @@ def test_every_flag_of_the_later_releases_still_works(commit):
     for path, flags in released.items():
         options = {name: p for p in commands[path].params for name in (*p.opts, *p.secondary_opts)}
         for flag in flags:
-            for name in flag["names"]:
+            for name in set(flag["names"]) - {"-h", "--help"}:
                 option = options[name]
                 assert (bool(getattr(option, "multiple", None)), option.envvar) == (
                     flag.get("repeatable", False),

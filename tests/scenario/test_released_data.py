@@ -36,7 +36,7 @@ def commit(request, tmp_path, monkeypatch):
     with archive(request.param) as files, ApiServer() as api:
         files.extractall(tmp_path, filter="data")
         for method in ("GET", "WATCH", "POST", "PUT", "PATCH", "DELETE"):
-            api.on(method, "/*", said(403, "Forbidden", "forbidden"))
+            api.on(method, "/*", said(403, "forbidden", reason="Forbidden"))
         for pattern in ("**/*.json*", "**/*.yaml", "**/crontab"):
             for file in tmp_path.glob(pattern):
                 if "exports" not in file.parts:

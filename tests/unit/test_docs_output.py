@@ -13,7 +13,7 @@ import yaml
 from lab import output_page
 from lab.installation import CHECKOUT
 from orchestrator.cluster.connection import DryRun
-from orchestrator.commands.doctor.output import LEVELS
+from orchestrator.commands.doctor.output import LEVELS as DOCTOR_LEVELS
 from orchestrator.commands.status.overview import EtcdHealth
 from orchestrator.engine.journal import STATES
 from orchestrator.kube.versions import Skew
@@ -155,7 +155,7 @@ def test_example_of_each_kind_is_a_valid_document(kind):
         ("Unmanaged", "kind", UnmanagedKind),
         ("Consequence", "fate", PodOutcome),
         ("DoctorReport", "outcome", ["failed"]),
-        ("Finding", "level", LEVELS.values()),
+        ("Finding", "level", DOCTOR_LEVELS.values()),
         ("RunResult", "dryRun", DryRun),
         ("UpgradePlan", "strategy", ["rolling", "all-at-once", "replace"]),
         ("UpgradeFinding", "severity", Severity),

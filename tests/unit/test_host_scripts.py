@@ -1,10 +1,14 @@
 """Rules for all scripts that run on hosts."""
 
 import re
+from collections import Counter
 from pathlib import Path
 
 import orchestrator
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.commands.upgrade.steps import RESTART_KUBELET
+from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART, SOURCES
+from orchestrator.shell import FUNCTION, script
 
 ROOT = Path(orchestrator.__file__).parent
 #: These find the layout, or look for leftovers in the default place too, or install a new host with the defaults.
@@ -39,3 +43,71 @@ def test_scripts_do_not_assume_kubeadms_default_paths():
 def test_no_script_waits_for_every_file_system():
     """A plain `sync` hangs on a network mount whose server is down, and with uutils so does `sync FILE`."""
     assert scripts_matching(r"(^|[;&|({ ])sync(?! -[df])( |;|$)") == {"commands/cluster/power_off.sh"}  # it has to
+
+
+def sourced_files(path):
+    return [ROOT / name for name in re.findall(r"^\. \./(\S+\.sh)$", path.read_text(), re.MULTILINE)]
+
+
+def package_scripts():
+    """Python picks the library of these scripts."""
+    for source in SOURCES.values():
+        yield f"{source.name} preflight", source.preflight.script
+        for entry in ("install.sh", INSTALL_AND_RESTART, RESTART_KUBELET):
+            yield f"{source.name} {Path(entry).name}", source.install(entry, older=True)
+
+
+PACKAGES = ROOT / "maintenance/packages"
+LIBRARIES = {
+    *(library for path in ROOT.rglob("*.sh") for library in sourced_files(path)),
+    *PACKAGES.glob("*/install.sh"),
+    *PACKAGES.glob("*/unpack.sh"),
+}
+NEED_A_SOURCE = {
+    *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh", "allow_downgrades.sh")),
+    Path(RESTART_KUBELET),
+}
+SCRIPTS = dict(package_scripts()) | {
+    str(path.relative_to(ROOT)): script(str(path), path.name)
+    for path in {*ROOT.rglob("*.sh")} - LIBRARIES - NEED_A_SOURCE
+}
+#: Assignments without command substitutions or arguments.
+CONSTANTS = re.compile(r"""^(?: ?\w+=(?:'[^']*'|"[^"$]*"|\$\{[A-Z_]+:[-+][^}]*\}|\$PATH|[\w/.:-])*)+\n""", re.MULTILINE)
+
+
+def test_libraries_only_define_functions_and_constants():
+    def code_of(path):
+        text = re.sub(r"^(\. \./.*| *#.*)\n", "", path.read_text(), flags=re.MULTILINE)
+        return CONSTANTS.sub("", FUNCTION.sub("", text)).strip()
+
+    assert {str(path.relative_to(ROOT)): code_of(path) for path in LIBRARIES if code_of(path)} == {}
+
+
+def test_no_script_is_longer_than_300_lines():
+    assert {name: text.count("\n") for name, text in SCRIPTS.items() if text.count("\n") > 300} == {}
+
+
+def test_no_script_defines_a_function_twice():
+    counts = {name: Counter(FUNCTION.findall(text)) for name, text in SCRIPTS.items()}
+
+    assert [(name, function) for name, found in counts.items() for function in found if found[function] > 1] == []
+
+
+def test_scripts_source_the_library_of_each_function_that_they_call():
+    library_functions = {name for path in LIBRARIES for name in FUNCTION.findall(path.read_text())}
+    call = re.compile(r"(?:^|[;&|(!{]|\b(?:then|else|do|if|until|while)) *(\w+)(?= [^=]|[;)]|$)", re.MULTILINE)
+
+    def undefined(text):
+        without_strings = re.sub(r"""'[^'"]*'|"[^"(]*\"""", "''", text)
+        called = {name for name in call.findall(without_strings) if "_" in name}
+        return (called & library_functions) - set(FUNCTION.findall(text))
+
+    assert {name: undefined(text) for name, text in SCRIPTS.items() if undefined(text)} == {}
+
+
+def test_only_the_stop_library_and_temporary_servers_kill_processes():
+    assert scripts_matching(r"kill (-9|-KILL)|signal=KILL|signal_processes KILL") == {
+        "maintenance/components/stop.sh",
+        "maintenance/backups/drill/copy.sh",
+        "watch_child.sh",  # on the operator's machine
+    }

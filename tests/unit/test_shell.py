@@ -1,16 +1,50 @@
 """Scripts for hosts are put together from the files that they name."""
 
-from orchestrator.shell import script
-from tests.fakes import scripts
+import pytest
+
+from orchestrator.shell import command_line, invocation, script
+
+SNAPSHOT = "maintenance/backups/drill/with_snapshot.sh"
 
 
-def test_sourced_file_is_inlined_once_at_its_first_use(tmp_path):
-    (tmp_path / "run.sh").write_text(
-        "plan=$1\n. ./at_exit.sh; . ./maintenance/components/kubelet.sh\nhalt\n. ./at_exit.sh\n"
-    )
+@pytest.fixture
+def load(tmp_path):
+    def load(text):
+        (tmp_path / "run.sh").write_text(text)
+        return script(str(tmp_path / "module.py"), "run.sh")
 
-    text = script(str(tmp_path / "module.py"), "run.sh")
+    return load
 
-    assert text.startswith("plan=$1\n" + scripts.whole("at_exit.sh"))
-    assert text.count("at_exit() {") == text.count("pids_of() (") == 1
-    assert text.endswith("\nhalt\n")
+
+def test_library_is_included_once(load):
+    text = load(". ./at_exit.sh\n. ./maintenance/components/kubelet.sh\nstop_kubelet\n. ./at_exit.sh\n")
+
+    assert text.count("at_exit() {") == 1
+    assert text.endswith("\nstop_kubelet\n")
+
+
+def test_comments_and_functions_that_nothing_calls_are_left_out(load):
+    assert load("# Why.\na() { b; }\nb() (\n  :\n)\n\nc() { a; }\na\n") == "a() { b; }\nb() (\n  :\n)\na\n"
+
+
+def test_parameters_are_passed_in_the_order_of_the_script(load):
+    text = load("# Parameters: plan version? packages...\necho\n")
+
+    assert invocation(text, packages=["a", "b"], version="1", plan="p") == ["sh", "-c", text, "sh", "p", "1", "a", "b"]
+    assert invocation(text, plan="p") == ["sh", "-c", text, "sh", "p"]
+
+
+@pytest.mark.parametrize(("values", "named"), [({}, "plan"), ({"plan": "p", "colour": "red"}, "colour")])
+def test_missing_and_unknown_parameters_are_named(load, values, named):
+    with pytest.raises(TypeError, match=named):
+        invocation(load("# Parameters: plan\necho\n"), **values)
+
+
+def test_script_that_runs_first_takes_its_own_arguments(load):
+    first = load(f". ./{SNAPSHOT}\n")
+    words = ["directory", "programs", "trailer", "memory", "room"]
+    text = f"# Parameters: key\n# Runs after: {SNAPSHOT}\necho\n"
+
+    expected = ["sh", "-c", first, "sh", *words, "sh", "-c", text, "sh", "key"]
+    assert command_line(text, [*words, "key"]) == expected
+    assert invocation(text, key="key", **{word: word for word in words}) == expected

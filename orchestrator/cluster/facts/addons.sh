@@ -1,6 +1,9 @@
 # $1 the installed version; $2 the directory of patches, if any
 # A server-side dry run shows what the objects would become, or why they would be rejected.
-. ./cluster/facts/frame.sh; . ./cluster/facts/kubeadm_settings.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/kubeadm_settings.sh
+set -u
+make_settings_directory
 settings "$1" "${2:-}" 2> /dev/null || exit 0
 document() {
   awk -v kind="kind: $1" 'function done() { if (on) printf "%s", text; text = ""; on = 0 }
@@ -10,16 +13,16 @@ document() {
 for each in coredns/Deployment kube-proxy/DaemonSet; do
   name=${each%/*} kind=${each#*/}
   api get "$kind" "$name" -o json > "$dir/now" 2> "$dir/why" || {
-    ! grep -q NotFound "$dir/why" || head absent "$name"
+    ! grep -q NotFound "$dir/why" || heading absent "$name"
     continue
   }
   kubeadm init phase addon "$name" --print-manifest --config "$dir/configuration.yaml" 2> /dev/null |
     document "$kind" > "$dir/new.yaml"
   [ -s "$dir/new.yaml" ] || continue
-  head now "$name"; body < "$dir/now"
+  heading now "$name"; body < "$dir/now"
   # Warnings of the API server go to stderr, too.
   api replace --dry-run=server -o json -f "$dir/new.yaml" > "$dir/new" 2> "$dir/why" || cp "$dir/why" "$dir/new"
-  head new "$name"; body < "$dir/new"
+  heading new "$name"; body < "$dir/new"
 done
 # Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The Job controller creates the pod.
 image=$(kubeadm config images list --config "$dir/configuration.yaml" 2> /dev/null | grep /pause:)
@@ -29,7 +32,7 @@ pod='"spec": {"restartPolicy": "Never", "securityContext": {"runAsUser": 999, "r
 name='"metadata": {"name": "upgrade-health-check-0", "namespace": "kube-system"}'
 # shellcheck disable=SC2069  # only the errors are wanted
 try() { api create --dry-run=server -f - "$@" 2>&1 > /dev/null || true; }
-head job
+heading job
 {
   echo '{"apiVersion": "batch/v1", "kind": "Job", '"$name"', "spec": {"backoffLimit": 0, "template": {'"$pod"'}}}' | try
   echo '{"apiVersion": "v1", "kind": "Pod", '"$name, $pod"'}' | try --as=system:serviceaccount:kube-system:job-controller

@@ -1,5 +1,7 @@
 # `api …` is `own_api` with a short timeout. Errors are part of the output.
-. ./cluster/facts/frame.sh; . ./cluster/facts/own_api.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/own_api.sh
+. ./cluster/facts/node_programs.sh
 api() { own_api --request-timeout=3s "$@" 2>&1; }
 # The host runs an etcd member, and is not meant to run an API server.
 only_etcd() { [ -z "$address" ] && [ ! -f /etc/kubernetes/admin.conf ] && [ -n "$(unit_of etcd)" ]; }

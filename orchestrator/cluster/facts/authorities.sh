@@ -1,7 +1,9 @@
 # The SHA-256 of each CA that this host's kubelet may trust, one per line.
 # Source: kubeadm writes `ca.crt` on each node. k3s, `pkg/agent/config`: so do k3s and RKE2, as `agent/server-ca.crt`.
 # Elsewhere it is in the kubelet's kubeconfig. Right after a boot, only the unit has the path of that file.
-. ./cluster/facts/node_programs.sh; . ./cluster/facts/kubeconfig.sh; . ./cluster/facts/services_unit.sh
+. ./cluster/facts/node_programs.sh
+. ./cluster/facts/kubeconfig.sh
+. ./cluster/facts/services_unit.sh
 sha256sum /etc/kubernetes/pki/ca.crt
 if find_rancher; then
   sha256sum "$rancher_data/agent/server-ca.crt"

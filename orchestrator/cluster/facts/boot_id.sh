@@ -1,3 +1,4 @@
 . ./cluster/facts/frame.sh
-! grep -q ' /proc/sys/kernel/random/boot_id ' /proc/1/mountinfo || head mounted
-head end
+set -u
+! grep -q ' /proc/sys/kernel/random/boot_id ' /proc/1/mountinfo || heading mounted
+heading end

@@ -1,2 +1,3 @@
 . ./cluster/facts/frame.sh
+set -u
 ask clock date +%s.%N

@@ -1,5 +1,6 @@
 # $@ ADDRESS PORT of each connection. All are tried at once, so each prints its section in one piece.
 . ./cluster/facts/frame.sh
+set -u
 connect() {
   if said=$(LC_ALL=C timeout 3 bash -c ': < "/dev/tcp/$1/$2"' bash "$1" "$2" 2>&1); then
     said=

@@ -1,6 +1,8 @@
 # The raw facts from which `layout.py` works out where things are. They can also be read while the kubelet is stopped,
 # and while a run has moved the manifests aside.
-. ./cluster/facts/frame.sh; . ./cluster/facts/services_unit.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/services_unit.sh
+set -u
 # `describe UNIT FLAGS` prints the binary of a service, and those of its flags that match a pattern.
 describe() {
   pid=$(property "$1" MainPID)
@@ -9,22 +11,22 @@ describe() {
   else
     binary=$(program_of "$1") flags=$(unit_words "$1" | flags_of "$1")
   fi
-  head flags "$1"; printf '%s\n' "$flags" | grep -E "^($2)=" | body
+  heading flags "$1"; printf '%s\n' "$flags" | grep -E "^($2)=" | body
 }
 describe containerd 'c|config'
 describe kubelet 'config|kubeconfig|client-ca-file'
 config=$(printf '%s\n' "$flags" | sed -n 's/^config=//p' | tail -n 1)
 ask kubelet-ca grep -o -E 'clientCAFile"?: *[^ ,}]+' "${config:-/dev/null}"
 ask kubelet-env-files property kubelet EnvironmentFiles
-head flags kube-apiserver
+heading flags kube-apiserver
 cat /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/orchestrator-*/kube-apiserver.yaml 2> /dev/null |
   grep -o -E -e '--(client-ca-file|kubelet-client-certificate)=[^ ,"'"'"']+' | cut -c 3- | body
 ask default-ca readlink -e /etc/kubernetes/pki/ca.crt
 for name in kubectl kubeadm etcdctl etcdutl; do
   if found=$(command -v "$name"); then
-    head on-path "$name"; echo "$found" | body
+    heading on-path "$name"; echo "$found" | body
   elif [ -n "$binary" ] && [ -x "${binary%/*}/$name" ]; then
-    head next-to-kubelet "$name"; echo "${binary%/*}/$name" | body
+    heading next-to-kubelet "$name"; echo "${binary%/*}/$name" | body
   fi
 done
 ask container sh -c 'cat /run/systemd/container || ls /.dockerenv /run/.containerenv'

@@ -1,6 +1,10 @@
 # $1 the installed version; $2 the directory of patches, if any
-. ./cluster/facts/frame.sh; . ./cluster/facts/proxies.sh; . ./cluster/facts/data_of.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/proxies.sh
+. ./cluster/facts/data_of.sh
 . ./cluster/facts/kubeadm_settings.sh
+set -u
+make_settings_directory
 # Source: kubeadm 1.36, `upgrade diff` knows no patches; `init` writes what it would make, with them, into a directory.
 patched() {
   settings "$1" "$2" || return
@@ -26,5 +30,5 @@ edited_etcd() {
 if [ -n "${2:-}" ]; then with_proxies patched "$1" "$2"; else with_proxies kubeadm upgrade diff "$1"; fi \
   > "$dir/said" 2> "$dir/why"; rc=$?
 edited_etcd "$@" >> "$dir/said" 2> /dev/null
-head diff "$rc"; body < "$dir/said"
-head why; tail -n 3 "$dir/why" | body
+heading diff "$rc"; body < "$dir/said"
+heading why; tail -n 3 "$dir/why" | body

@@ -1,26 +1,32 @@
-. ./cluster/facts/layout.sh; . ./cluster/facts/look.sh; . ./cluster/facts/data_of.sh
+# Runs after: cluster/facts/with_packages.sh
+. ./cluster/facts/layout.sh
+. ./cluster/facts/node.sh
+. ./cluster/facts/data_of.sh
+set -u
+source=$ORCHESTRATOR_SOURCE_KIND
+describe_node
 for pid in $(pidof kube-proxy); do
-  program=$(readlink "/proc/$pid/exe"); head proxy "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
+  program=$(readlink "/proc/$pid/exe"); heading proxy "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
 done
 data=$(data_of /etc/kubernetes/manifests/etcd.yaml 2> /dev/null)
 for place in / /var/lib/containerd /etc/kubernetes /etc/kubernetes/tmp /var/cache/apt/archives /var/cache/dnf; do
-  if [ -d "$place" ]; then head disk "$place"; df -P -B1 "$place" | tail -n 1 | body; fi
+  if [ -d "$place" ]; then heading disk "$place"; df -P -B1 "$place" | tail -n 1 | body; fi
 done
 ask sizes du -s -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
 ask swap sh -c 'tail -n +2 /proc/swaps'
 ask cgroup stat -f -c %T /sys/fs/cgroup
 # Files whose contents the preflight checks read, as `HostFacts.files`.
 for file in "$kubelet_config" $kubelet_env_files; do
-  if [ -f "$file" ]; then head file "$file"; body < "$file"; fi
+  if [ -f "$file" ]; then heading file "$file"; body < "$file"; fi
 done
-for name in kubectl ctr; do command -v "$name" > /dev/null || head lacks "$name"; done
+for name in kubectl ctr; do command -v "$name" > /dev/null || heading lacks "$name"; done
 ask images ctr --namespace k8s.io images ls -q
 # An upgrade does not change a kubeadm that shadows the package's, or a kubelet that a unit starts from elsewhere.
 [ "$source" != files ] && found=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&
-  [ "$(readlink -f -- "$found")" != "$(readlink -f /usr/bin/kubeadm)" ] && head stranger kubeadm "$found"
+  [ "$(readlink -f -- "$found")" != "$(readlink -f /usr/bin/kubeadm)" ] && heading stranger kubeadm "$found"
 case ${exe:-/usr/bin/kubelet} in
   /usr/bin/kubelet*) ;;
-  *) [ "$source" = files ] || [ ! -x /usr/bin/kubelet ] || head stranger kubelet "${exe% (deleted)}" ;;
+  *) [ "$source" = files ] || [ ! -x /usr/bin/kubelet ] || heading stranger kubelet "${exe% (deleted)}" ;;
 esac
 # Source: Cluster API, `api/core/v1beta1`, MachineAnnotation: on each node that is one of its machines.
 if [ -f /etc/kubernetes/admin.conf ]; then
@@ -29,6 +35,6 @@ if [ -f /etc/kubernetes/admin.conf ]; then
 fi
 if [ -f /etc/kubernetes/admin.conf ] || [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   said=$(kubeadm certs check-expiration -o json 2>/dev/null); rc=$?
-  head certificates "$rc"; printf '%s\n' "$said" | body
-  [ "$rc" = 0 ] || { head unread; kubeadm certs check-expiration 2>&1 >/dev/null | tail -n 3 | body; }
+  heading certificates "$rc"; printf '%s\n' "$said" | body
+  [ "$rc" = 0 ] || { heading unread; kubeadm certs check-expiration 2>&1 >/dev/null | tail -n 3 | body; }
 fi

@@ -1,17 +1,18 @@
 . ./cluster/facts/frame.sh
+set -u
 for dir in /etc/kubernetes/tmp/kubeadm-backup-manifests-*; do
   for file in "$dir"/*.yaml; do
-    [ -f "$file" ] && { head manifest "$file" "$dir"; grep 'image:' "$file" | body; }
+    [ -f "$file" ] && { heading manifest "$file" "$dir"; grep 'image:' "$file" | body; }
   done
 done
 # Source: kubeadm 1.38, `phases/upgrade/staticpods.go`: copies the files of etcd's data directory. Until 1.37: the
 # directory itself.
 for dir in /etc/kubernetes/tmp/kubeadm-backup-etcd-*; do
   for data in "$dir" "$dir"/*; do
-    [ -d "$data/member" ] && head data "$data" "$dir"
+    [ -d "$data/member" ] && heading data "$data" "$dir"
   done
 done
-for pid in $(pidof kubeadm); do head work kubeadm "$pid"; done
+for pid in $(pidof kubeadm); do heading work kubeadm "$pid"; done
 read -r now < /proc/sys/kernel/random/boot_id
 for file in /var/lib/orchestrator/*/*/started; do
   dir=${file%/started}
@@ -19,6 +20,6 @@ for file in /var/lib/orchestrator/*/*/started; do
   read -r pid began boot < "$file" || continue
   [ "$boot" = "$now" ] || continue
   set -- $(cut -d" " -f3,22 "/proc/$pid/stat" 2> /dev/null)
-  if [ "${2:-}" = "$began" ] && [ "$1" != Z ]; then head work "${dir#/var/lib/orchestrator/}" "$pid"; fi
+  if [ "${2:-}" = "$began" ] && [ "$1" != Z ]; then heading work "${dir#/var/lib/orchestrator/}" "$pid"; fi
 done
-head end
+heading end

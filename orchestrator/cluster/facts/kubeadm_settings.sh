@@ -1,8 +1,12 @@
 # `settings VERSION PATCHES` writes what `kubeadm init` needs to regenerate this control plane node's objects, in the
-# temporary directory `$dir`.
-. ./at_exit.sh; . ./cluster/facts/places.sh; . ./cluster/facts/layout.sh
-dir=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || exit 1
-at_exit 'rm -rf -- "$dir"'
+# temporary directory `$dir`, which `make_settings_directory` creates.
+. ./at_exit.sh
+. ./cluster/facts/places.sh
+. ./cluster/facts/layout.sh
+make_settings_directory() {
+  dir=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || exit 1
+  at_exit 'rm -rf -- "$dir"'
+}
 api() { kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system "$@"; }
 settings() {
   api get configmap kubeadm-config -o 'jsonpath={.data.ClusterConfiguration}' > "$dir/now.yaml" || return

@@ -1,26 +1,4 @@
-. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./cluster/facts/layout.sh
-. ./cluster/facts/stray_manifests.sh
-ask boot cat /proc/sys/kernel/random/boot_id
-ask left ls /var/lib/orchestrator
-ask os sh -c '. /etc/os-release; echo "$PRETTY_NAME"'
-ask architecture uname -m
-ask server sed -n 's/^ *server: *//p' /etc/kubernetes/kubelet.conf
-ask kubeadm kubeadm version -o short
-ask kubelet kubelet --version
-pid=$(systemctl show kubelet --property=MainPID --value 2>/dev/null)
-if [ "${pid:-0}" != 0 ] && exe=$(readlink "/proc/$pid/exe"); then
-  head running "$exe"; "/proc/$pid/exe" --version 2>/dev/null | body
-  ask arguments tr '\0' '\n' < "/proc/$pid/cmdline"
-fi
-. ./maintenance/packages/installed.sh
-for file in /etc/kubernetes/manifests/*.yaml; do
-  if [ -f "$file" ]; then head manifest "$file"; body < "$file"; fi
-done
-for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  [ -f "/etc/kubernetes/manifests/$name.yaml" ] || [ -z "$(services "$name")" ] || head service "$name"
-  stray_manifests "$name" | while read -r file; do head stray "$file"; done
-  for pid in $(pids_of "$name"); do
-    program=$(readlink "/proc/$pid/exe")
-    head component "$name" "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
-  done
-done
+# Runs after: cluster/facts/with_packages.sh
+. ./cluster/facts/node.sh
+set -u
+describe_node

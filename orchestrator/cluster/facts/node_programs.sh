@@ -27,10 +27,6 @@ node_units() {
 }
 unit_of() { node_units | awk -v program="$1" '$1 == program { print $2; exit }'; }
 process_of() { node_units | awk -v program="$1" '$1 == program && $4 { print $4; exit }'; }
-# `argument PROCESS FLAG` prints the value of a flag.
-argument() {
-  tr '\0' '\n' 2> /dev/null < "/proc/${1:-0}/cmdline" | sed -n -e "s/^--$2=//p" -e "/^--$2\$/{n;p;}" | tail -n 1
-}
 # `find_rancher` is true on a host of k3s or RKE2. It sets `rancher` to that name, and `rancher_data` to its directory.
 # Source: k3s, `cmd/k3s/main.go`, and RKE2, `pkg/bootstrap`: they unpack their binaries to DIRECTORY/data/VERSION/bin.
 # k3s overwrites its arguments (`proctitle`), so they are of no use.

@@ -1,8 +1,10 @@
 # $1 etcd's current data directory; $2 the new one, or a manifest. Both may refer to the same directory.
-. ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/data_of.sh
+set -u
 case $2 in *.yaml) then=$(data_of "$2") ;; *) then=$2 ;; esac
 # shellcheck disable=SC3013  # dash, bash and busybox have -ef
 if [ -n "$then" ] && [ "$1" != "$then" ] && [ ! "$1" -ef "$then" ]; then
-  head other "$then"
+  heading other "$then"
   if [ -f "$then/member/snap/db" ]; then date -u -r "$then/member/snap/db" '+%Y-%m-%d %H:%M UTC' | body; fi
 fi

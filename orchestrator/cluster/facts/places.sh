@@ -1,4 +1,5 @@
-# Directories on a host: the kubelet's, orchestrator's, and that of the plan in `$plan`, if any.
-pods=/etc/kubernetes/manifests aside=/etc/kubernetes/orchestrator-${plan:-} state=/var/lib/orchestrator
-# `own DIRECTORY` exits unless the plan has started on this host, which it records in that directory.
-own() { [ -e "$1/own" ] || { echo "$plan did not begin here" >&2; exit 7; }; }
+# Directories on a host: the kubelet's and orchestrator's. `use_plan NAME` adds the one to which a plan moves manifests.
+pods=/etc/kubernetes/manifests state=/var/lib/orchestrator
+use_plan() { plan=$1 aside=/etc/kubernetes/orchestrator-$1; }
+# `require_own DIRECTORY` exits unless the plan has started on this host, which it records in that directory.
+require_own() { [ -e "$1/own" ] || { echo "$plan did not begin here" >&2; exit 7; }; }

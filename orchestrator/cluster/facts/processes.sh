@@ -33,3 +33,9 @@ services() {
     grep -q -s -E 'pod[0-9a-f]{8}[-_0-9a-f]{24}' "/proc/$process/cgroup" || echo "$process"
   done
 }
+# `argument PROCESS FLAG` prints the value of a flag.
+argument() {
+  tr '\0' '\n' 2> /dev/null < "/proc/${1:-0}/cmdline" | sed -n -e "s/^--$2=//p" -e "/^--$2\$/{n;p;}" | tail -n 1
+}
+# `lines_of PROCESS FILE` prints `cmdline` or `environ`, one entry per line.
+lines_of() { { tr '\0' '\n' < "/proc/$1/$2"; } 2> /dev/null || true; }

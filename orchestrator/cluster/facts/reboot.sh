@@ -1,36 +1,3 @@
-# The installed kernels; with arguments of find, only those that match.
-. ./cluster/facts/frame.sh
-kernels() { find /boot/ -maxdepth 1 -name 'vmlinuz-*' ! -name '*rescue*' "$@" 2> /dev/null; }
-new_kernels() { kernels -newerct "@$(sed -n 's/^btime //p' /proc/stat)"; }
-# Small installations have only the plugin of dnf.
-needs_restarting() {
-  if command -v needs-restarting > /dev/null; then needs-restarting "$@"; else dnf -q needs-restarting "$@"; fi
-}
-if [ -e /run/reboot-required ]; then
-  head required; sort -u /run/reboot-required.pkgs 2> /dev/null | body
-elif command -v update_engine_client > /dev/null; then
-  # Source: Flatcar, "Update and reboot strategies": only update-engine installs anything, into the passive partition.
-  # If its service is disabled, the client would wait for it.
-  state=UPDATE_STATUS_IDLE
-  ! systemctl is-active -q update-engine || state=$(timeout 20 update_engine_client -status 2> /dev/null)
-  case $state in
-    *UPDATE_STATUS_UPDATED_NEED_REBOOT*) head required ;;
-    *UPDATE_STATUS_*) head current ;;
-    *) head unknown; echo "update_engine_client -status did not respond" | body ;;
-  esac
-elif command -v needs-restarting > /dev/null || dnf needs-restarting --help > /dev/null 2>&1; then
-  said=$(LC_ALL=C needs_restarting -r 2>&1); rc=$?
-  case "$rc $said" in
-    0*) head current ;;
-    1*"Reboot is required"*) head required; echo "$said" | sed -n 's/^ *\* //p' | body ;;
-    *) head unknown; echo "$said" | tail -n 1 | body ;;
-  esac
-elif kernel=$(needrestart -b -k 2> /dev/null | sed -n 's/^NEEDRESTART-KSTA: //p') && [ "${kernel:-0}" != 0 ]; then
-  if [ "$kernel" = 1 ] || [ -z "$(new_kernels)" ]; then head current; else head required; fi
-elif [ -e /etc/kernel/postinst.d/unattended-upgrades ] || [ -e /etc/kernel/postinst.d/update-notifier ]; then
-  head current
-elif [ -n "$(kernels)" ]; then
-  if [ -n "$(new_kernels)" ]; then head required; else head current; fi
-else
-  head unknown; echo "install unattended-upgrades, needrestart or needs-restarting" | body
-fi
+. ./cluster/facts/reboot_required.sh
+set -u
+describe_reboot

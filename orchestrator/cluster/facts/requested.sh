@@ -1,2 +1,4 @@
+# Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh
-head requested; api get --raw /metrics | grep '^apiserver_requested_deprecated_apis{' | body
+set -u
+heading requested; api get --raw /metrics | grep '^apiserver_requested_deprecated_apis{' | body

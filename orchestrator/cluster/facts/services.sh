@@ -4,7 +4,10 @@
 # A unit is found by a process of the component, by its name, or by the binary in its file.
 # Source: cgroups(7), systemd.service(5): the control group of a service's process is named after the unit.
 # Only binaries are asked for their version, because Kubespray's `etcd` may be a script that starts a container.
-. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./cluster/facts/services_unit.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/processes.sh
+. ./cluster/facts/services_unit.sh
+set -u
 known=$*
 units_of() {
   for word in $known; do case $word in "$1=none") return ;; "$1="*) echo "${word#*=}"; return ;; esac; done
@@ -36,10 +39,10 @@ version() { if compiled "$1"; then env -i timeout 20 "$1" --version 2> /dev/null
 # `settings KIND` reads `…_words`, and prints a section with the flags and one with etcd's configuration file.
 settings() {
   flags=$(flags_of "$name")
-  head "$1" "$name" "$unit"; printf '%s\n' "$flags" | without_secrets | body
+  heading "$1" "$name" "$unit"; printf '%s\n' "$flags" | without_secrets | body
   file=$(printf '%s\n' "$flags" | sed -n 's/^config-file=//p' | tail -n 1)
   if [ "$name" = etcd ] && [ -f "$file" ]; then
-    head "$1-file" "$name" "$unit"
+    heading "$1-file" "$name" "$unit"
     sed -E -e 's/("[a-z-]*(password|secret|auth-token)" *: *)"([^"\\]|\\.)*"/\1"***"/g' \
       -e 's/^( *[a-z-]*(password|secret|auth-token) *:).*/\1 "***"/' -e 's#(://[^/@ ]*:)[^/@ ]*@#\1***@#g' "$file" | body
   fi
@@ -51,7 +54,7 @@ ask addresses sh -c 'ip -o address || hostname -I'
 ask machine cat /etc/machine-id /proc/sys/kernel/random/boot_id
 ask architecture uname -m
 for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy; do
-  [ ! -f "/etc/kubernetes/manifests/$name.yaml" ] || head manifest "$name"
+  [ ! -f "/etc/kubernetes/manifests/$name.yaml" ] || heading manifest "$name"
   seen=' '
   for unit in $(units_of "$name"); do
     facts=$(systemctl show --property=Id,LoadState,Transient,ActiveState,SubState,UnitFileState,User,Group \
@@ -73,7 +76,7 @@ for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet k
     # shellcheck disable=SC3013  # dash, bash and busybox have -ef
     if [ -z "$pid" ]; then :; elif [ "/proc/$pid/exe" -ef "$program" ]; then running=$installed replaced=no
     else running=$(version "/proc/$pid/exe") replaced=yes; fi
-    head service "$name" "$unit"
+    heading service "$name" "$unit"
     printf '%s\n' "$facts" "Program=$program" "Direct=$direct" "Installed=$installed" "Pid=$pid" "Running=$running" \
       "Replaced=${pid:+$replaced}" | body
     unit_words "$unit" | settings unit

@@ -1,7 +1,7 @@
 # $1 the phase that begins. Each input line is `NAME BASE64`, a file to stage. There is no input if the stage exists.
 # Parameters: phase
-set -eu; umask 077
 . ./commands/certificates/places.sh
+set -eu; umask 077
 if [ ! -d "$stage" ]; then
   rm -rf "$stage.part"; mkdir "$stage.part"
   while read -r name content; do printf '%s' "$content" | base64 -d > "$stage.part/$name"; done

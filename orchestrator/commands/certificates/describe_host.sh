@@ -2,8 +2,12 @@
 # Source: "PKI certificates and requirements" has kubeadm's paths. kubelet, `--cert-dir`: its own certificates are
 # `kubelet-client-current.pem`, `kubelet-server-current.pem`, and the self-signed `kubelet.crt`. k3s, `pkg/daemons/control/
 # deps`: `server/tls` and `agent` below its directory.
-. ./commands/certificates/describe_stage.sh; . ./cluster/facts/node_programs.sh; . ./cluster/facts/kubeconfig.sh
+. ./commands/certificates/stage.sh
+. ./cluster/facts/node_programs.sh
+. ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/services_unit.sh
+set -u
+describe_stage
 blocks() { tr -d '\r' | sed -n "/^-----BEGIN $1-----/,/^-----END $1-----/p" | body; }
 paths() { tr -s ' \t\r=,"'"'" '\n' | grep '^/' | sort -u; }
 is_kubeconfig() { grep -q -s -E 'client-certificate|certificate-authority' "$1"; }
@@ -13,22 +17,22 @@ seen=' '
 describe() {
   [ -f "$1" ] || return 0
   real=$(readlink -f "$1")
-  [ -z "${2:-}" ] || head uses "$2" "$real"
+  [ -z "${2:-}" ] || heading uses "$2" "$real"
   case $seen in *" $real "*) return 0 ;; esac
   seen="$seen$real "
   if grep -q -e '^-----BEGIN CERTIFICATE' "$1"; then
     if grep -q -e 'PRIVATE KEY-----' "$1"; then key=$1; elif [ -f "${1%.crt}.key" ]; then key=${1%.crt}.key; else key=; fi
-    head file "$1" "$real" "$key"; blocks CERTIFICATE < "$1"
+    heading file "$1" "$real" "$key"; blocks CERTIFICATE < "$1"
   elif is_kubeconfig "$1"; then
     # With several clusters or users in a kubeconfig, this script cannot tell which belong together.
     for field in certificate-authority-data client-certificate-data; do
       [ "$(grep -o "$field" "$1" | wc -l)" -le 1 ] || return 0
     done
     for field in certificate-authority client-certificate; do
-      head embedded "$1" "$real"; kubeconfig_value "$1" "$field-data" | base64 -d 2> /dev/null | blocks CERTIFICATE
+      heading embedded "$1" "$real"; kubeconfig_value "$1" "$field-data" | base64 -d 2> /dev/null | blocks CERTIFICATE
     done
   elif ! grep -q -e 'PUBLIC KEY-----' "$1"; then  # the key of service accounts may have any name
-    case $1 in *.crt) head file "$1" "$real" ;; esac
+    case $1 in *.crt) heading file "$1" "$real" ;; esac
   fi
 }
 
@@ -65,21 +69,21 @@ list() {
 }
 
 # `resolve DIRECTORY`: Kubespray's certificates have two paths, because `pki` is a link.
-resolve() { [ ! -d "$1" ] || head directory "$1" "$(readlink -f "$1")"; }
+resolve() { [ ! -d "$1" ] || heading directory "$1" "$(readlink -f "$1")"; }
 
-head clock "$(date +%s)"
-head pki "$pki"
+heading clock "$(date +%s)"
+heading pki "$pki"
 for path in "$pki" /etc/kubernetes/pki; do resolve "$path"; resolve "$path/etcd"; done
-if find_rancher; then head rancher "$rancher"; fi
+if find_rancher; then heading rancher "$rancher"; fi
 list | while read -r file user; do describe "$file" "$user"; done
 for name in etcd kube-apiserver kube-controller-manager; do
   [ -f "$pods/$name.yaml" ] || continue
   flags=$(tr -d "\"'\r" < "$pods/$name.yaml" | sed -n 's/^ *- *--//p' |
     grep -E '^([a-z-]*file|[a-z-]*advertise-[a-z-]*|secure-port|service-cluster-ip-range)=')
-  head manifest "$name"; printf '%s' "$flags" | body
+  heading manifest "$name"; printf '%s' "$flags" | body
   echo "$flags" | sed -n 's#^[a-z-]*file=\(/.*\)/[^/]*$#\1#p' | sort -u | while read -r path; do resolve "$path"; done
 done
 for file in "$pki/ca.key" "$pki/etcd/ca.key" "$pki/front-proxy-ca.key" "$pki/sa.key"; do
-  [ ! -f "$file" ] || head key "$file" "$(digest "$file")"
+  [ ! -f "$file" ] || heading key "$file" "$(digest "$file")"
 done
-[ ! -f "$pki/sa.pub" ] || { head public; blocks '[A-Z ]*PUBLIC KEY' < "$pki/sa.pub"; }
+[ ! -f "$pki/sa.pub" ] || { heading public; blocks '[A-Z ]*PUBLIC KEY' < "$pki/sa.pub"; }

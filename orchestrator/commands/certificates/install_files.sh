@@ -2,8 +2,8 @@
 # one replaces its old file, which is backed up. Owners, modes and symbolic links are preserved.
 # The kubelet ignores manifests whose names begin with a dot. printf is built in, so no key is in an argument list.
 # Parameters: plan
-set -eu; umask 077
 . ./commands/certificates/places.sh
+set -eu; umask 077
 take_turn
 old=$(kept "$1") files=
 new_of() { echo "${1%/*}/.${1##*/}.orchestrator"; }

@@ -1,2 +1,4 @@
-. ./cluster/facts/frame.sh; . ./commands/certificates/places.sh
-[ ! -e "$pending" ] || head pending
+. ./cluster/facts/frame.sh
+. ./commands/certificates/places.sh
+set -u
+[ ! -e "$pending" ] || heading pending

@@ -1,6 +1,8 @@
 # The certificates in Secrets and ConfigMaps, except those that a replacement updates itself. No key leaves the host.
 # Each certificate is printed once, in base64 and with a number. Each copy of it has that number and its object.
+# Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/ask_cluster.sh
+set -u
 # `values KIND DECODE SELECTOR` prints a line for each object, and a quoted line for each of its values.
 # kubectl's errors are not shown: those of a template quote the objects.
 values() {

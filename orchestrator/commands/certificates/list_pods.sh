@@ -1,5 +1,7 @@
 # The running pods, and the controllers that can replace theirs. `pods.py` reads the lines.
+# Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/ask_cluster.sh
+set -u
 owner='{{range .metadata.ownerReferences}}{{if .controller}}{{.kind}}/{{.name}}{{end}}{{end}}'
 section pods rows "{{.metadata.namespace}}|{{.metadata.name}}|$owner|{{.metadata.creationTimestamp}}|"'
   {{- range .status.containerStatuses}}{{with .state.running}}{{.startedAt}} {{end}}{{end}}|
@@ -9,4 +11,4 @@ section replicasets rows "{{.metadata.namespace}}|{{.metadata.name}}|$owner" rep
 section controllers rows '{{.metadata.namespace}}|{{.kind}}/{{.metadata.name}}|{{if .spec.paused}}held{{end}}
   {{- with .spec.updateStrategy}}{{if eq .type "OnDelete"}}held{{end}}{{with .rollingUpdate}}{{if .partition}}held{{end}}
   {{- end}}{{end}}' deployments,statefulsets,daemonsets -A
-head clock "$(date -u +%FT%TZ)"
+heading clock "$(date -u +%FT%TZ)"

@@ -1,6 +1,9 @@
 # Send one request to the host's own API server. $1 `GET`, or `POST` with the body as input; $2 the path with its query.
 # A POST is only sent as a dry run.
-. ./cluster/facts/frame.sh; . ./cluster/facts/own_api.sh
+# Runs after: cluster/facts/with_own_api.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/own_api.sh
+set -u
 send() {
   case "$1 $2" in
     'GET '*) own_api --request-timeout=60s get --raw "$2" ;;
@@ -8,5 +11,5 @@ send() {
     *) echo "$1 $2 is not a dry run" >&2; return 1 ;;
   esac
 }
-if said=$(send "$@" 2>&1); then head body; else head failed; fi
+if said=$(send "$@" 2>&1); then heading body; else heading failed; fi
 printf '%s\n' "$said" | grep -a -v -E '^(Warning: |[EW][0-9]{4} )' | body

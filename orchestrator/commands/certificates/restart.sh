@@ -3,18 +3,18 @@
 # note_peer.sh has recorded the target of the detour.
 # The processes are terminated while the kubelet is stopped. A starting kubelet runs them again immediately, without a
 # back-off, and even without an API server.
-. ./cluster/facts/ask_api.sh; . ./maintenance/components/kubelet.sh; . ./commands/certificates/places.sh; . ./maintenance/components/detour.sh
-. ./cluster/facts/pod_logs.sh
 # Parameters: service steady_s spare_etcd?
+# Runs after: cluster/facts/with_own_api.sh
+. ./cluster/facts/ask_api.sh
+. ./maintenance/components/kubelet.sh
+. ./commands/certificates/places.sh
+. ./maintenance/components/detour.sh
+. ./cluster/facts/pod_logs.sh
+. ./maintenance/components/stop.sh
+set -u
 take_turn
 [ -e "$pending" ] || exit 0
 
-# `finish SECONDS PROCESS…` terminates processes. An API server would wait for its watches, which never close.
-finish() {
-  patience=$1; shift
-  for process; do kill "$process" 2> /dev/null; done
-  for process; do timeout "$patience" tail -s 0.1 --pid="$process" -f /dev/null || kill -9 "$process"; done
-}
 # The processes of other static pods that read a kubeconfig or a certificate, such as kube-vip.
 # Source: see processes.sh.
 other_static_pods() {
@@ -47,9 +47,10 @@ is_back() {
   }
 }
 
-at_exit 'awake; [ -z "$address" ] || end_detour'
-steady=$2 peer=$(cat "$pending")
+at_exit 'start_kubelet; [ -z "$address" ] || end_detour'
+steady=$2 peer=$(cat "$pending") patience=$grace_s
 if [ -n "$address" ]; then
+  api get --raw /readyz > /dev/null || patience=$short_grace_s
   end_detour
   if [ -n "$peer" ] && detour "${port:-6443}" "$1" "$peer"; then
     steady=1; sleep 1  # for the requests that have just arrived
@@ -58,14 +59,13 @@ if [ -n "$address" ]; then
   fi
 fi
 systemctl stop kubelet || exit
-# shellcheck disable=SC2046  # a word for each process
-{
-  finish 5 $(other_static_pods)  # first: kube-vip hands its address over through the API server
-  finish 3 $(pids_of kube-controller-manager; pids_of kube-scheduler)
-  finish 3 $(pids_of kube-apiserver)
-  [ -n "${3:-}" ] || finish 10 $(pids_of etcd)
-}
-awake
+# These come first: kube-vip hands its address over through the API server.
+others=$(other_static_pods)
+for process in $others; do terminate process "$process"; done
+for process in $others; do await_stop process "$process" "$patience"; done
+for name in kube-controller-manager kube-scheduler kube-apiserver; do stop_component "$name" "$patience"; done
+[ -n "${3:-}" ] || stop_component etcd "$patience"
+start_kubelet
 end=$(($(date +%s) + 240)) since=
 while :; do
   now=$(date +%s)

@@ -1,4 +1,6 @@
 # An API server that rejects an expired admin.conf is still serving.
+# Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh
-said=$(api get --raw /readyz) && head serves
-case $said in *"must be logged in"*) head serves ;; esac
+set -u
+said=$(api get --raw /readyz) && heading serves
+case $said in *"must be logged in"*) heading serves ;; esac

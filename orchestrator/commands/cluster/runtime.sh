@@ -1,4 +1,4 @@
-# Manage containers without a kubelet. `client` is the binary that can reach the runtime, or empty.
+# Manage containers without a kubelet. `find_runtime_client` sets `client` to the binary that reaches the runtime, or "".
 # `running [NAMESPACE/POD]` prints the IDs of running containers, without the pod sandboxes.
 # `end_container ID SECONDS` sends the stop signal of the image, and kills the container after that time.
 # Source: kubeadm's packages do not depend on cri-tools since 1.32, so a host may have containerd's ctr alone.
@@ -6,8 +6,10 @@
 # the extension `io.cri-containerd.container.metadata`, which ctr prints in base64.
 # Without a socket, as on a dedicated etcd host, ctr would wait 10 s for one.
 k8s() { [ -S /run/containerd/containerd.sock ] && ctr --namespace k8s.io "$@"; }
-client=
-if crictl ps -q > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi
+find_runtime_client() {
+  client=
+  if crictl ps -q > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi
+}
 running() (
   pod=${1:-}; space=io.kubernetes.pod.namespace name=io.kubernetes.pod.name
   case $client in

@@ -1,4 +1,5 @@
 # $1 units
-. ./commands/cluster/units.sh
 # Parameters: units
-for unit in $given; do let_go "$unit" || exit; done
+. ./commands/cluster/units.sh
+use_units "$1"
+for unit in $given; do release "$unit" || exit; done

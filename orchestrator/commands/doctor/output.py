@@ -23,9 +23,7 @@ def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
     width = max((len(_check_name(row)) for row in rows), default=0)
     lines = []
     for row in rows:
-        lines += wrapped(
-            f"{_LEVELS[row.severity]:<{_LEVEL}}{_check_name(row):<{width}}  {row.text}", _LEVEL + width + 2
-        )
+        lines += wrapped(f"{LEVELS[row.severity]:<{_LEVEL}}{_check_name(row):<{width}}  {row.text}", _LEVEL + width + 2)
         for hint in row.remedy.splitlines():
             lines += wrapped(f"{' ' * _LEVEL}hint: {hint}", _LEVEL + 2)
     levels = Counter(finding.severity for finding in findings)

@@ -1,4 +1,10 @@
-# Takes the arguments of run_etcdctl.sh. `etcd status` reads the modification time of the marker file.
-. ./cluster/facts/places.sh; . ./maintenance/etcd/run_etcdctl.sh
-rc=$?; [ $rc != 0 ] || { mkdir -p -m 700 "$state" && touch "$state/etcd-defragmented"; }
-exit $rc
+# Like run_etcdctl.sh. `etcd status` reads the modification time of the marker file.
+# Parameters: timeout arguments...
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/places.sh
+. ./maintenance/etcd/etcdctl.sh
+set -u; umask 077
+patience=$1; shift
+require_member
+etcdctl "$@" || exit
+mkdir -p -m 700 "$state" && touch "$state/etcd-defragmented" || true

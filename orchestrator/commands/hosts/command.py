@@ -12,6 +12,7 @@ from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.system.readiness import READINESS, host_findings
+from orchestrator.shell import invocation
 from orchestrator.transport import known_hosts
 from orchestrator.transport.commands import Sudo
 from orchestrator.transport.config import SshConfig
@@ -85,7 +86,7 @@ def _via(hosts: HostPool, where: Location) -> str:
 def _reached(hosts: HostPool, where: Location) -> HostCheck:
     host = hosts.host(where)
     answer = check_result(
-        host, host.run(["sh", "-c", _WHO_AND_WHAT], timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True)
+        host, host.run(invocation(_WHO_AND_WHAT), timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True)
     )
     user, systemd = answer.text.split()[-2:]  # a login shell may have printed something before
     latency_s = host.run(["true"], timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True).took_s
@@ -100,7 +101,7 @@ def _reached(hosts: HostPool, where: Location) -> HostCheck:
 def readiness(hosts: HostPool, where: Sequence[Location], nodes: Sequence[Node]) -> tuple[Finding, ...]:
     """Find what a reboot would break on these nodes. Unreachable hosts are skipped."""
     known = {node.name: node for node in nodes}
-    ask = ["sh", "-c", READINESS.script]
+    ask = invocation(READINESS.script)
     outcomes = attempt_all(
         [one for one in where if _name(one) in known],
         lambda one: hosts.host(one).run(ask, timeout_s=READINESS.timeout_s, repeatable=True).text,

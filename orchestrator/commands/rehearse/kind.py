@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from orchestrator import child_process
 from orchestrator.errors import BadUsage, CommandFailed
 from orchestrator.maintenance.packages.files.node_image import container_engine
-from orchestrator.shell import script
+from orchestrator.shell import command_line, script
 
 _INSTALL = script(__file__, "install_kubernetes.sh")
 _MATCH_VERSION = script(__file__, "match_version.sh")
@@ -129,7 +129,7 @@ class KindCluster:
         )
 
     def _execute(self, node: str, code: str, *words: str, what: str, stdin: str = "") -> str:
-        done = _run([self._engine, "exec", "-i", node, "sh", "-c", code, "sh", *words], stdin)
+        done = _run([self._engine, "exec", "-i", node, *command_line(code, words)], stdin)
         if done.returncode:
             raise _failed(done, f"{node}: cannot {what}")
         return done.stdout

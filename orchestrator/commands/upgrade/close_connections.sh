@@ -1,8 +1,7 @@
 # Close connections to servers that are shutting down on this node, so that their clients reconnect. See
-# docs/dev/decisions/0008. Does nothing without `ss`, or if the kernel cannot close sockets (ss(8), -K).
+# docs/dev/decisions/0008.
 . ./cluster/facts/processes.sh
-close_sockets() { ss -K -H -t -n state established "$@" > /dev/null 2>&1; }
-listens() { ss -H -l -t -n "( sport = :$port )" | grep -q .; }
+. ./cluster/facts/sockets.sh
 
 # Whether the kubelet has told the running etcd to stop: its manifest is newer than its process.
 # Source: proc(5): field 22 of `stat` is the start time in ticks since boot.
@@ -28,7 +27,7 @@ close_connections() {
   while sleep 0.5; do
     if etcd_is_stopping; then stopping=$((stopping + 1)); else stopping=0; fi
     [ "$stopping" != 3 ] || close_sockets "( sport = :2379 )"
-    if runs kube-apiserver && ! listens; then closed=$((closed + 1)); else closed=0; fi
+    if runs kube-apiserver && ! listens "$port"; then closed=$((closed + 1)); else closed=0; fi
     [ "$closed" -lt 4 ] || close_sockets "( sport = :$port )"
     if runs etcd || [ ! -f /etc/kubernetes/manifests/etcd.yaml ]; then without_etcd=0; continue; fi
     without_etcd=$((without_etcd + 1))

@@ -5,8 +5,11 @@
 # Source: bbolt, `internal/common`: a meta page has the page size at byte 24, the root page at 32 and the transaction ID
 # at 64. Any other page has its type (1 is a branch) and its number of entries at byte 8. A branch entry has 16 bytes and
 # ends with a page number. A transaction never overwrites pages of the last committed one.
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/member.sh
-fail() { head failed; echo "$1" | body; exit 0; }
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/etcdctl.sh
+set -u
+fail() { heading failed; echo "$1" | body; exit 0; }
 [ -n "$pid" ] || fail "etcd is not running"
 ask members etcdctl member list
 

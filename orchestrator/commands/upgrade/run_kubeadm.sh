@@ -1,11 +1,14 @@
 # $1 close connections while kubeadm runs: yes or no; $2 … kubeadm's command line
-. ./cluster/facts/layout.sh; . ./cluster/facts/proxies.sh; . ./commands/upgrade/close_connections.sh
 # Parameters: close command...
+. ./cluster/facts/layout.sh
+. ./cluster/facts/proxies.sh
+. ./commands/upgrade/close_connections.sh
+. ./maintenance/packages/images.sh
 set -u
 close=$1; shift
 # In a subshell, because `stop_closing` must not run with traps.
 lacks_only_unused_pause() (
-. ./maintenance/packages/images.sh
+  make_temp_dir
   find_missing_images kubeadm "$(kubeadm version -o short)" && [ -s "$dir/missing" ] && [ ! -s "$dir/needed" ]
 )
 # Source: kubeadm 1.34, `RunPullImagesCheck` and `phases/upgrade/health.go`: it pulls its own pause image, and runs a test

@@ -1,7 +1,7 @@
 # $1 the URL of an API server
 # Write it into kube-proxy's kubeconfig, and restart kube-proxy, which reads that only at its start.
-. ./cluster/facts/layout.sh
 # Parameters: server
+. ./cluster/facts/layout.sh
 set -eu
 api() { kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system "$@"; }
 configmap=$(api get configmap kube-proxy -o json)

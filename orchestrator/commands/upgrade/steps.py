@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import msgspec
@@ -32,6 +32,7 @@ from orchestrator.maintenance.eviction.judging import judge_pods
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.eviction.placement import ignores_cordon
 from orchestrator.maintenance.packages import steps as packages
+from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.steps import PackageFacts
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.shell import invocation, script
@@ -44,7 +45,7 @@ RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Runs a command while this node's API traffic is redirected to another API server.
 WITH_DETOUR = script(__file__, "with_detour.sh")
 #: Runs after an installation: restarts the kubelet, and closes stale connections.
-RESTART_KUBELET = script(__file__, "restart_kubelet.sh")
+RESTART_KUBELET = str(Path(__file__).with_name("restart_kubelet.sh"))
 
 
 class UpgradeWithKubeadm(Converge):
@@ -361,8 +362,8 @@ class UpgradeKubelet(Converge):
         )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        then = RESTART_KUBELET if step.params.close_connections else ""
-        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(then))
+        entry = RESTART_KUBELET if step.params.close_connections else INSTALL_AND_RESTART
+        install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install(entry))
 
 
 def kubelet_state(reader: ClusterReader, step: Step[Any]) -> KubeletFacts:

@@ -1,7 +1,11 @@
 # Run a command that restarts this host's API server. Until it is back, new connections go to a ready peer.
 # Source: Kubernetes, `pkg/controlplane/reconcilers`: the EndpointSlice `kubernetes` has the addresses of all API servers.
-. ./at_exit.sh; . ./cluster/facts/ask_api.sh; . ./maintenance/components/detour.sh
 # Parameters: command...
+# Runs after: cluster/facts/with_own_api.sh
+. ./at_exit.sh
+. ./cluster/facts/ask_api.sh
+. ./maintenance/components/detour.sh
+set -u
 find_peer() {
   for peer in $(api -n default get endpointslice kubernetes -o 'jsonpath={.endpoints[*].addresses[0]}' | grep -x '[0-9a-f.: ]*'); do
     case $peer in *:*) peer="[$peer]" ;; esac

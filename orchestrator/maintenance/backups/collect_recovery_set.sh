@@ -1,9 +1,12 @@
 # "$@": the kubelet's config files, and the files that the manifests' flags refer to
 # Parameters: paths...
+# Runs after: maintenance/etcd/with_member.sh
+. ./at_exit.sh
+. ./cluster/facts/layout.sh
+. ./maintenance/etcd/member_tools.sh
 set -u; umask 077
-. ./at_exit.sh; . ./cluster/facts/layout.sh; . ./maintenance/etcd/member_tools.sh
 dir=$(mktemp -d /var/lib/orchestrator.XXXXXX) || exit 1
-at_exit 'packed; rm -rf -- "$dir"'
+at_exit 'unmount_images; rm -rf -- "$dir"'
 mkdir "$dir/tools"
 kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \
   kubelet-config kube-proxy --ignore-not-found -o yaml > "$dir/configmaps.yaml" 2> /dev/null ||

@@ -1,20 +1,6 @@
 # Parameters: file timeout needed share
+# Runs after: maintenance/etcd/with_member.sh
+. ./maintenance/backups/snapshot.sh
 set -u; umask 077
-. ./maintenance/etcd/external_member.sh
-file=$1 patience=$2 needed=$3 share=$4
-[ -n "$pid$remote" ] || { echo "no etcd runs on this host" >&2; exit 3; }
-[ -n "$(tool etcdctl)" ] || { echo "etcdctl was not found on this host or in etcd's container" >&2; exit 4; }
-dir=$(dirname -- "$file")
-unit="orchestrator-snapshot-$(basename -- "$dir")"
-systemctl stop "$unit-*" 2> /dev/null
-mkdir -p -m 700 -- "$dir"; rm -f -- "$file" "$file.part"
-free=$(df -P -B1 "$dir" | tail -n 1 | awk '{ print $4 }')
-[ "$free" -ge "$needed" ] || { echo "$dir has $free bytes free; the snapshot needs $needed" >&2; exit 5; }
-if [ -n "$share" ]; then
-  started_by="systemd-run --quiet --collect --wait --pipe --property=Nice=19 --property=UMask=0077
-    --property=CPUQuota=$share --property=CPUQuotaPeriodSec=10ms --property=RuntimeMaxSec=$patience"
-  if $started_by "$(tool etcdctl)" version < /dev/null > /dev/null 2>&1
-  then started_by="$started_by --unit=$unit-$$"; else started_by="nice -n 19"; fi
-fi
-etcdctl snapshot save "$file" < /dev/null >&2 || { rc=$?; rm -f -- "$file" "$file.part"; exit "$rc"; }
-[ -s "$file" ] || { echo "etcdctl was terminated" >&2; rm -f -- "$file.part"; exit 6; }
+use_external_member
+save_snapshot "$@"

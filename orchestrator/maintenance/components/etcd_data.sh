@@ -1,13 +1,9 @@
-# $1 the plan's name; $2 etcd's data directory; $3 a new directory for the restored data, or "" to replace
-# the old data; $4 the units of components that are services. The arguments of a script follow. With $3 the old data
-# stays in place, and the manifest gets the new path: in the three lines that kubeadm generates from its `dataDir`, and
-# nowhere else.
+# Functions that move etcd's data, after `find_etcd_places`. With a new data directory, the old data stays in place, and
+# the manifest gets the new path: in the three lines that kubeadm generates from its `dataDir`, and nowhere else.
 # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
-# Parameters: plan data target units
-set -eu; umask 077
-plan=$1 data=$2 target=$3 units=$4; shift 4
-. ./maintenance/components/etcd_places.sh; . ./maintenance/components/kubelet.sh
-pointed() {
+. ./maintenance/components/etcd_places.sh
+. ./maintenance/components/kubelet.sh
+with_new_directory() {
   awk -v old="$data" -v new="$target" '
     { text = $0; sub(/^ *(- )?/, "", text); lead = substr($0, 1, length($0) - length(text)); key = "" }
     text == "--data-dir=" old { key = "--data-dir=" }
@@ -16,7 +12,7 @@ pointed() {
     { print }
     END { exit found != 3 }' "$1"
 }
-none() {
+require_stopped() {
   for each in "$@"; do ! alive "$each" || { echo "$each is still running" >&2; exit 6; }; done
   for each in "$data" "$target"; do
     [ ! -e "$each/member/snap/db" ] || flock --nonblock "$each/member/snap/db" true ||
@@ -40,4 +36,4 @@ hand_over() {
   [ "$number" = 0 ] || [ "$number" = "$(stat -c %u -- "$1")" ] || chown -R -- "$user:${group:-$(id -g -- "$user")}" "$1"
 }
 make_parent() (umask 022; mkdir -p -- "$(dirname -- "$data")")
-over() { entries "$1" | while read -r each; do mv -- "$each" "$2/"; done; }
+move_entries() { entries "$1" | while read -r each; do mv -- "$each" "$2/"; done; }

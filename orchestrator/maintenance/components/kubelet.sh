@@ -5,7 +5,6 @@
 # outside of the kubelet shows whether it has.
 # Source: kubelet 1.36, `deletePod`: "skipping delete because sources aren't ready yet". Seen: etcd ran for two minutes
 # without a manifest.
-. ./at_exit.sh; . ./cluster/facts/processes.sh
-halt() { at_exit awake; systemctl stop kubelet; }
-awake() { systemctl start kubelet; }
-end_by_hand() { for process in $(pids_of "$2"); do kill "-$1" "$process" 2> /dev/null || true; done; }
+. ./at_exit.sh
+stop_kubelet() { at_exit start_kubelet; systemctl stop kubelet; }
+start_kubelet() { systemctl start kubelet; }

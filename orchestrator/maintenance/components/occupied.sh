@@ -1,8 +1,8 @@
 # `occupied DATA PORT…` prints evidence that a machine is or was a node: manifests, certificates, an etcd member in the
 # directory DATA, and processes that listen on these ports or on control plane ports. Source: the kubeadm and kubelet
-# packages leave empty directories, and `kubeadm reset` empties them. proc(5), `/proc/net/tcp`: ports are in hex; 0A is a
-# listening socket, such as an application's etcd.
+# packages leave empty directories, and `kubeadm reset` empties them.
 . ./cluster/facts/places.sh
+. ./cluster/facts/sockets.sh
 occupied() {
   for file in "$pods"/*.yaml /etc/kubernetes/*.conf; do [ ! -e "$file" ] || echo "$file"; done
   [ ! -e /etc/kubernetes/pki ] || find /etc/kubernetes/pki -type f | sed 1q
@@ -10,7 +10,6 @@ occupied() {
   [ ! -e /var/lib/kubelet/pki/kubelet-client-current.pem ] || echo /var/lib/kubelet/pki/kubelet-client-current.pem
   shift
   for port in 2379 2380 6443 "$@"; do
-    ! grep -q -s -i ":$(printf %04x "$port") [0-9A-F]*:0000 0A " /proc/net/tcp /proc/net/tcp6 ||
-      echo "a process that listens on port $port"
+    ! listens "$port" || echo "a process that listens on port $port"
   done
 }

@@ -2,13 +2,17 @@
 # A kubelet that has started the same static pod several times in ten minutes waits up to five minutes before the next
 # start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
 # `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
-. ./maintenance/components/etcd_data.sh; . ./maintenance/health/kubelet_access.sh; . ./cluster/facts/pod_logs.sh
-# Parameters: names...
+# Parameters: plan data target units names...
+. ./maintenance/components/etcd_data.sh
+. ./maintenance/health/kubelet_access.sh
+. ./cluster/facts/pod_logs.sh
+set -eu; umask 077
+find_etcd_places "$@"; shift 4
 for name in "$@"; do
-  if ! static_among "$name"; then let_go "$name"
+  if ! static_among "$name"; then release "$name"
   elif [ ! -f "$pods/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi
 done
-! static_among "$@" || awake
+! static_among "$@" || start_kubelet
 case " $* " in *" kube-controller-manager "*) kubelet_access ;; esac
 backs_off() {
   journalctl --quiet --unit=kubelet --since=-30s --output=cat 2> /dev/null |

@@ -1,12 +1,13 @@
+# shellcheck disable=SC2154  # the caller sets `plan` and `units`
 # The components in `$units` (`NAME=UNIT …`) are services, the others static pods. `unit_of NAME` prints the unit, if
 # there is one. `alive NAME` is true while a component has a process. `hold NAME` stops a service and keeps it down,
-# `let_go NAME` starts it again.
+# `release NAME` starts it again.
 # A stop alone would not last: a boot, `Wants=` of another unit, or configuration management starts the unit again, and
 # masking fails for a unit whose file is in /etc. A drop-in with a false condition keeps it down, and names the run.
 # Source: systemd.unit(5), "Conditions and Asserts". systemctl(1), `--job-mode`: units that require this one stay up.
 # Nothing waits for systemd: etcd of `Type=notify` reports its start only with a quorum, and a unit may have no timeout.
-. ./cluster/facts/processes.sh; . ./cluster/facts/services_unit.sh
-: "${plan:?}" "${units?}"
+. ./cluster/facts/processes.sh
+. ./cluster/facts/services_unit.sh
 unit_of() { for pair in $units; do case $pair in "$1="*) echo "${pair#*=}" ;; esac; done; }
 drop_ins() { echo "/etc/systemd/system/$(unit_of "$1").d"; }
 hold_of() { echo "$(drop_ins "$1")/orchestrator-hold-$plan.conf"; }
@@ -24,7 +25,7 @@ hold() (
   systemctl stop --no-block --job-mode=ignore-requirements -- "$(unit_of "$1")"
 )
 # `.gone` stays until the unit was started. A unit that has failed too often starts only after `reset-failed`.
-let_go() (
+release() (
   file=$(hold_of "$1")
   [ ! -e "$file" ] || mv -- "$file" "$file.gone"
   systemctl daemon-reload

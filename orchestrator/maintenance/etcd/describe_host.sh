@@ -3,12 +3,20 @@
 # component has exactly one such manifest, describe the host as if that manifest were in place.
 # Source: proc(5); etcd also reads flags from variables such as ETCD_NAME; the hostPath of `etcd-data` is the
 # directory mounted at --data-dir. kubeadm exposes etcd's metrics as plain HTTP on loopback.
-. ./cluster/facts/frame.sh; . ./cluster/facts/data_of.sh; . ./cluster/facts/places.sh; . ./maintenance/etcd/member.sh
-. ./cluster/facts/layout.sh; . ./cluster/facts/stray_manifests.sh; . ./maintenance/etcd/manifests.sh
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/data_of.sh
+. ./cluster/facts/places.sh
+. ./maintenance/etcd/etcdctl.sh
+. ./cluster/facts/layout.sh
+. ./cluster/facts/stray_manifests.sh
+. ./maintenance/etcd/manifests.sh
+. ./maintenance/etcd/units.sh
+set -u
 etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=$(server etcd-servers)
 is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }
 stopped_by_hand=
-report_absent() { stopped_by_hand=yes; head absent "$1"; moved_manifests "$1" | body; }
+report_absent() { stopped_by_hand=yes; heading absent "$1"; moved_manifests "$1" | body; }
 # Only a kubeadm control plane node has this certificate.
 if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
   if is_absent kube-apiserver; then
@@ -26,11 +34,11 @@ if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
     for name in kube-controller-manager kube-scheduler; do ! is_absent "$name" || report_absent "$name"; done
   fi
 fi
-if [ -f "$etcd_manifest" ]; then head manifest "$pods/etcd.yaml"; body < "$etcd_manifest"; fi
+if [ -f "$etcd_manifest" ]; then heading manifest "$pods/etcd.yaml"; body < "$etcd_manifest"; fi
 for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  stray_manifests "$name" | while read -r file; do head copy "$name" "$file"; done
+  stray_manifests "$name" | while read -r file; do heading copy "$name" "$file"; done
 done
-unit() { head unit "$1" "$2"; holds "$2" | body; }
+unit() { heading unit "$1" "$2"; holds "$2" | body; }
 ask servers echo "$servers"
 ask prefix server etcd-prefix
 authority=$pki/ca.crt
@@ -40,7 +48,7 @@ if static kube-apiserver || [ -f "$server_manifest" ]; then
 else
   for name in kube-apiserver kube-controller-manager kube-scheduler; do
     found=$(server_unit "$name")
-    if [ -n "$found" ]; then unit "$name" "$found"; elif [ -n "$(services "$name")" ]; then head loose "$name"; fi
+    if [ -n "$found" ]; then unit "$name" "$found"; elif [ -n "$(services "$name")" ]; then heading loose "$name"; fi
   done
   for process in $(serving_process); do ask release "/proc/$process/exe" --version; done
   [ -f "$authority" ] || authority=$(server client-ca-file)
@@ -64,31 +72,31 @@ metrics() {
 if [ -n "$service" ]; then
   unit etcd "$service"
   for name in cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file; do
-    file=$(flag "$name"); case $file in /*) [ -s "$file" ] || head lacks "$file" ;; esac
+    file=$(flag "$name"); case $file in /*) [ -s "$file" ] || heading lacks "$file" ;; esac
   done
-  head needs
+  heading needs
   { echo "$settings"; property "$service" EnvironmentFiles | sed 's/ (ignore_errors=.*//'; } | body
   if [ -z "$settings" ] && joins_by_flags; then
-    case $(program_of "$service") in etcd | */etcd) compiled "$(program_of "$service")" ;; *) false ;; esac || head wrapped
+    case $(program_of "$service") in etcd | */etcd) compiled "$(program_of "$service")" ;; *) false ;; esac || heading wrapped
   fi
   # Source: etcd's default is NAME.etcd in its working directory. A restore renames the directory, not a link to it.
   data=$(flag data-dir); [ -n "$data" ] || data=$(flag name | grep . || echo default).etcd
   case $data in /*) ;; *) data=$(property "$service" WorkingDirectory | sed 's/^[-!]*//')/$data ;; esac
-  data=$(readlink -m -- "$data"); head directory "$data"
+  data=$(readlink -m -- "$data"); heading directory "$data"
   if printf '%s\n' "$arguments" | grep -q -x -E -e '--?force-new-cluster(=true)?' ||
-    [ "$(flag force-new-cluster)" = true ]; then head forced; fi
+    [ "$(flag force-new-cluster)" = true ]; then heading forced; fi
 fi
 if [ -n "$pid$service" ]; then
-  if [ -n "$pid" ]; then head process "$pid"; else head configured; fi
+  if [ -n "$pid" ]; then heading process "$pid"; else heading configured; fi
   for name in name data-dir wal-dir cert-file key-file trusted-ca-file client-cert-auth listen-client-urls \
     advertise-client-urls listen-peer-urls initial-advertise-peer-urls peer-cert-file peer-key-file \
     peer-trusted-ca-file quota-backend-bytes listen-metrics-urls initial-cluster discovery discovery-srv; do
     echo "$name=$(flag "$name")"
   done | body
   for name in etcdctl etcdutl; do
-    program=$(tool "$name"); if [ -n "$program" ]; then head tool "$name" "$program"; fi
+    program=$(tool "$name"); if [ -n "$program" ]; then heading tool "$name" "$program"; fi
   done
-  [ -z "$home" ] || head home "$home"
+  [ -z "$home" ] || heading home "$home"
 fi
 # A file with that name may be a script that starts a container.
 if [ -z "$pid" ] && [ -n "$service" ] && compiled "$home/etcd"; then ask version "$home/etcd" --version; fi
@@ -99,11 +107,11 @@ if [ -n "$pid" ]; then
   [ -n "$data" ] || data=$(flag data-dir)
   ask status etcdctl endpoint status
   ask health etcdctl endpoint health
-  head metrics
+  heading metrics
   metrics 2> /dev/null | grep -E '^etcd_disk_(wal_fsync|backend_(commit|defrag))_duration_seconds_(sum|count)' | body
 fi
 if [ -n "$data" ] && [ -d "$data" ]; then
-  head data "$data"
+  heading data "$data"
   {
     stat -c '%u %g %a' "$data"
     if mountpoint -q "$data"; then echo yes; else echo no; fi
@@ -113,4 +121,4 @@ if [ -n "$data" ] && [ -d "$data" ]; then
 fi
 stamp=/var/lib/orchestrator/etcd-defragmented
 if [ -f "$stamp" ]; then ask defragmented stat -c %Y "$stamp"; fi
-head end
+heading end

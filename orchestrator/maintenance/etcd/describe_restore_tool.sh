@@ -1,8 +1,12 @@
 # Report the tool that would restore a snapshot on this host. An image is mounted read-only, and only for a moment.
 # $1 the image of the etcd that will run on the data, or the path of its manifest. Omit it for this host's member; the
 # test restore then also needs that member's etcd and etcdctl.
-. ./at_exit.sh; . ./cluster/facts/frame.sh; . ./maintenance/etcd/member_tools.sh
-at_exit packed
+# Runs after: maintenance/etcd/with_member.sh
+. ./at_exit.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/member_tools.sh
+set -u
+at_exit unmount_images
 case ${1:-} in
   "") image=$(member_image) ;;
   /*) image=$(image_in "$1") ;;
@@ -11,9 +15,9 @@ esac
 if [ -n "${1:-}" ]; then
   find_restore_tool_of "$image"
 else
-  unpacked
+  mount_member_image
   if [ -z "$root$service" ]; then
-    for name in etcd etcdctl; do [ -n "$(tool "$name")" ] || head missing "$name"; done
+    for name in etcd etcdctl; do [ -n "$(tool "$name")" ] || heading missing "$name"; done
   fi
   find_member_restore_tool
 fi

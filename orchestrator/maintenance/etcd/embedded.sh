@@ -1,9 +1,11 @@
 # Source: k3s, `pkg/etcd/etcd.go`, `cluster`: k3s and RKE2 write the member's settings to this file. Neither installs
 # etcdctl. etcd, `etcdhttp`: the peer port lists all members, and the metrics port serves `/health`, which does a
 # quorum read.
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/embedded_settings.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/embedded_settings.sh
+set -u
 has_embedded_etcd || exit 0
-command -v curl > /dev/null || { head missing curl; exit 0; }
+command -v curl > /dev/null || { heading missing curl; exit 0; }
 setting() {
   awk -v key="$1:" -v wanted="${2:-}" '
     /^[^ ]/ { section = NF == 1 ? $1 : "" }
@@ -17,4 +19,4 @@ ask name setting name
 ask members get --fail --cacert "$(peer trusted-ca-file)" --cert "$(peer cert-file)" --key "$(peer key-file)" \
   "$(setting listen-peer-urls | cut -d , -f 1)/members"
 ask health get "$metrics/health"
-head metrics; get "$metrics/metrics" | grep -E '^etcd_server_(is_leader|version)[ {]' | body
+heading metrics; get "$metrics/metrics" | grep -E '^etcd_server_(is_leader|version)[ {]' | body

@@ -1,4 +1,7 @@
 # $1 a revision, 0 for the latest
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/member.sh
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/etcdctl.sh
+set -u
 if [ -n "$pid" ]; then ask hash etcdctl endpoint hashkv --rev "$1"; fi
-head end
+heading end

@@ -1,3 +1,7 @@
-. ./maintenance/etcd/external_member.sh
-[ -n "$remote" ] || exit 0
+# Runs after: maintenance/etcd/with_member.sh
+. ./maintenance/etcd/etcdctl.sh
 . ./maintenance/etcd/ask_members.sh
+set -u
+use_external_member
+[ -n "$remote" ] || exit 0
+ask_members

@@ -1,4 +1,7 @@
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/member.sh
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/etcdctl.sh
+set -u
 patience=60s
 if [ -n "$pid" ]; then ask keys etcdctl get / --prefix --keys-only; fi
-head end
+heading end

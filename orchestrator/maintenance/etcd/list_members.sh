@@ -1,12 +1,16 @@
 # Source: seen on kubeadm's etcd 3.6 and 3.7, whose images have no shell. etcdctl exits with 1 if only some members
 # respond. The quota comes from the flags, because etcd 3.5 does not report it.
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/embedded_settings.sh
-if has_embedded_etcd; then head embedded; exit 0; fi
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/embedded_settings.sh
 . ./maintenance/etcd/member.sh
+. ./maintenance/etcd/ask_members.sh
+set -u
+if has_embedded_etcd; then heading embedded; exit 0; fi
 here='--etcd-servers=https://\(127\.0\.0\.1\|localhost\|\[::1\]\):'
 if [ -n "$service" ] || [ -f /etc/kubernetes/manifests/etcd.yaml ] ||
   grep -q -s -e "$here" /etc/kubernetes/manifests/kube-apiserver.yaml
-then head stacked; fi
+then heading stacked; fi
 [ -n "$pid" ] || exit 0
 ask quota flag quota-backend-bytes
-. ./maintenance/etcd/ask_members.sh
+ask_members

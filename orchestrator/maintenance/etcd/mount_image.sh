@@ -1,8 +1,8 @@
 # Use the images of stopped static pods: `mount_of NAME` mounts the image at `$mount`, which is empty if that
-# fails; `mount_image IMAGE` does the same for any image; `packed` unmounts everything.
+# fails; `mount_image IMAGE` does the same for any image; `unmount_images` unmounts everything.
 # Source: ctr(8), `images mount`: read-only; only `unmount --rm` also removes the snapshot behind the mount.
 . ./maintenance/etcd/manifests.sh
-mounted=; mount=
+mounted='' mount=''
 mount_of() { mount_image "$(image_in "$(manifest_of "$1")")"; }
 mount_image() {
   mount=
@@ -10,7 +10,7 @@ mount_image() {
   mounted="$mounted $place"
   if ctr --namespace k8s.io images mount "$1" "$place" > /dev/null 2>&1; then mount=$place; fi
 }
-packed() {
+unmount_images() {
   for place in $mounted; do
     ctr --namespace k8s.io images unmount --rm "$place" > /dev/null 2>&1 || true
     rmdir -- "$place" 2> /dev/null || true

@@ -5,6 +5,7 @@
 # if the revision is bumped and marked compacted, clients list again instead of waiting for revisions they have already
 # seen. The restored copy needs twice the size of the snapshot, plus a new WAL of two 64 MB files.
 restore_snapshot() {
+  unset ETCDCTL_API
   place=$(dirname -- "$2") needed=$(($(stat -c %s "$3") * 2 + 134217728)) skip=
   free=$(df -P -B1 "$place" | tail -n 1 | awk '{ print $4 }')
   [ "$free" -ge "$needed" ] || { echo "$place has $free bytes free; a restored copy needs $needed" >&2; exit 5; }

@@ -1,6 +1,6 @@
 # `find_restore_tool IMAGE DIRECTORY…` sets `restore_tool` to a binary that has `snapshot restore`, or to "".
 # IMAGE is the etcd image that will run on the restored data, or "" for a service. The directories hold the binaries
-# that came with that etcd. The caller runs `packed` when it no longer needs the tool. The first match wins:
+# that came with that etcd. The caller runs `unmount_images` when it no longer needs the tool. The first match wins:
 # 1. etcdutl or etcdctl in those directories;
 # 2. etcdutl or etcdctl on the host, of the image's minor version;
 # 3. the tool of another image on the node, with the same repository and minor version. Other repositories do not
@@ -9,7 +9,6 @@
 # since 3.5.10. Kubernetes' images up to 3.5.21-0, and 3.6.4-0, lack etcdutl (etcd-io/etcd#13764).
 # Source: Kubernetes, "Restoring an etcd cluster": restore with the same major and minor version.
 . ./maintenance/etcd/mount_image.sh
-unset ETCDCTL_API  # with version 2, etcdctl has no `snapshot`
 restore_tool=''
 restore_help_has() { "$1" snapshot restore --help 2>&1 | grep -q -e "$2"; }
 bundled_restore_tool() (
@@ -31,6 +30,7 @@ host_restore_tool() (
   done
 )
 find_restore_tool() {
+  unset ETCDCTL_API  # with version 2, etcdctl has no `snapshot`
   etcd_image=${1%@*}; shift
   etcd_minor=$(echo "$etcd_image" | sed -n 's/.*:v\{0,1\}\([0-9]*\.[0-9]*\)\.[^/]*$/\1/p')
   restore_tool=$(bundled_restore_tool "$@")

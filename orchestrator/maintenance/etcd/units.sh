@@ -2,7 +2,8 @@
 # process, `units_of NAME` all units that would start a binary, and `server_unit NAME` the unit of a Kubernetes
 # component. `holds UNIT` prints the drop-ins with which runs keep a unit stopped.
 # Source: cgroups(7): the control group of a service's process is named after the unit.
-. ./cluster/facts/processes.sh; . ./cluster/facts/services_unit.sh
+. ./cluster/facts/processes.sh
+. ./cluster/facts/services_unit.sh
 # A shell that starts the binary counts, as in Fedora's unit. A backup job that only mentions /var/lib/etcd does not.
 starts() { property "$1" ExecStart | grep -q -E "path=([^ ]*/)?($2 |(ba)?sh .*bin/$2[\" ])"; }
 # The process may belong to the unit of cron, sshd or a supervisor.
@@ -29,3 +30,9 @@ server_unit() (
   done
 )
 holds() { ls "/etc/systemd/system/$1.d/"orchestrator-hold-*.conf 2> /dev/null || true; }
+# Skip the temporary API server of a drill, which uses Unix sockets.
+serving_process() {
+  for process in $(services kube-apiserver); do
+    lines_of "$process" cmdline | grep -q -e '^--etcd-servers=unix:' || echo "$process"
+  done | sed 1q
+}

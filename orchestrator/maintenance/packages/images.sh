@@ -1,5 +1,7 @@
 # The images of a control plane node. The functions take KUBEADM and VERSION, and write into `$dir`.
-. ./cluster/facts/temp_dir.sh; . ./cluster/facts/layout.sh; . ./maintenance/packages/containerd.sh
+. ./cluster/facts/temp_dir.sh
+. ./cluster/facts/layout.sh
+. ./maintenance/packages/containerd.sh
 # Print the images that kubeadm lists for that version.
 wanted() {
   kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \

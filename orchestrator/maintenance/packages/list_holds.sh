@@ -1,2 +1,3 @@
 . ./cluster/facts/frame.sh
+set -u
 ask held apt-mark showhold

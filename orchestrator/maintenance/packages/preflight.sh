@@ -1,7 +1,10 @@
 # Follows an `unpack.sh`, with its arguments: runs the preflight checks of the new kubeadm.
 # $5 the checks whose errors are only warnings, if any
-. ./cluster/facts/frame.sh; . ./maintenance/packages/images.sh
-unpack "$@" > "$dir/said" 2>&1 || { head failed; body < "$dir/said"; exit 0; }
+. ./cluster/facts/frame.sh
+. ./maintenance/packages/images.sh
+set -u
+prepare_unpack "$@"
+unpack "$@" > "$dir/said" 2>&1 || { heading failed; body < "$dir/said"; exit 0; }
 export KUBEADM_UPGRADE_DRYRUN_DIR="$dir/dry"
 ignore=${5:+--ignore-preflight-errors=$5}
 # Source: kubeadm 1.32 is the first whose `upgrade apply` has phases (kubernetes#126032).
@@ -21,10 +24,10 @@ check() {
 }
 if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   wanted "$dir/new/usr/bin/kubeadm" "$3" > "$dir/images" 2> "$dir/why"; rc=$?
-  head wanted "$rc"; without_unused_pause < "$dir/images" | body
-  head unlisted; tail -n 3 "$dir/why" | body
+  heading wanted "$rc"; without_unused_pause < "$dir/images" | body
+  heading unlisted; tail -n 3 "$dir/why" | body
 fi
 check "$3" > "$dir/said" 2>&1; rc=$?
 installable "$@" >> "$dir/said"
-head preflight "$rc"; grep -E '\[(ERROR|WARNING) ' "$dir/said" | body
-head end; tail -n 3 "$dir/said" | body
+heading preflight "$rc"; grep -E '\[(ERROR|WARNING) ' "$dir/said" | body
+heading end; tail -n 3 "$dir/said" | body

@@ -19,6 +19,9 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.sections import Query, define
 from orchestrator.shell import script
 
+#: Installs packages, and restarts the kubelet if it is one of them.
+INSTALL_AND_RESTART = "install_and_restart.sh"
+
 
 @dataclass(frozen=True, slots=True)
 class ProgramSource:
@@ -42,10 +45,10 @@ class ProgramSource:
         """Return a script of the source, such as `prefetch`."""
         return script(__file__, f"{self.name}/{name}.sh")
 
-    def install(self, then: str = "", *, older: bool = False) -> str:
-        """Return the script that installs packages, and restarts a kubelet among them, or runs `then` instead."""
+    def install(self, entry: str = "install.sh", *, older: bool = False) -> str:
+        """Return a script that calls the source's `install_packages`. `older` allows downgrades."""
         before = ("allow_downgrades.sh",) if older else ()
-        return script(__file__, *before, f"{self.name}/install.sh", *(() if then else ("restart_kubelet.sh",))) + then
+        return script(__file__, *before, f"{self.name}/install.sh", entry)
 
 
 APT = ProgramSource("apt", "`dpkg --audit`, `df -h` and `apt-get update`", "apt-cache madison kubeadm")

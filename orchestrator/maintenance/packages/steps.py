@@ -246,7 +246,7 @@ def install(
 ) -> None:
     """Install the step's packages by `command`, a script of `ProgramSource.install`."""
     held = " ".join(run.first_facts(facts).held)
-    command = command or source_of(facts).script("install")
+    command = command or source_of(facts).install()
     argv = invocation(command, held=held, sources=" ".join(facts.sources), packages=_with_versions(step))
     done = run_installation(writer, step, argv, facts.trace, run)
     remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"

@@ -11,21 +11,21 @@ updates_of_apt() {
   hold_some < /var/lib/dpkg/status > "$dir/status"
   asked apt-cache pkgnames > "$dir/known"
   [ "$how" != security ] || asked apt-cache policy | grep -qE '^ +release .*(a=[^,]*-security|l=Debian-Security)(,|$)' ||
-    head unmarked
-  head absent; (set -f; printf '%s\n' $excluded "$@") | grep -v '[*?]' | grep -vxF -f "$dir/known" | body
+    heading unmarked
+  heading absent; (set -f; printf '%s\n' $excluded "$@") | grep -v '[*?]' | grep -vxF -f "$dir/known" | body
   would -s > "$dir/said" 2>&1; rc=$?
-  head simulated "$rc"; body < "$dir/said"
-  head download; would --print-uris 2> /dev/null | body
-  head free; disks /var/cache/apt/archives | body
-  head reboots; asks_for reboot-required | body
-  head restarts; asks_for "$RESTARTS" | body
+  heading simulated "$rc"; body < "$dir/said"
+  heading download; would --print-uris 2> /dev/null | body
+  heading free; disks /var/cache/apt/archives | body
+  heading reboots; asks_for reboot-required | body
+  heading restarts; asks_for "$RESTARTS" | body
 }
 prepare_lists() {
   mkdir -p "$dir/lists/partial"
   cp -s /var/lib/apt/lists/*_* "$dir/lists/" 2> /dev/null
   preferences > "$dir/preferences"
   asked apt-get update -q -o APT::Update::Error-Mode=any > "$dir/said" 2>&1 && ! grep -q '^E' "$dir/said" && return
-  head failed; grep '^[EW]' "$dir/said" | body
+  heading failed; grep '^[EW]' "$dir/said" | body
   return 1
 }
 # For `security`, only versions from security archives count.

@@ -1,8 +1,10 @@
-. ./cluster/facts/frame.sh; . ./cluster/facts/node_programs.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/node_programs.sh
+set -u
 ask boot cat /proc/sys/kernel/random/boot_id
 for unit in containerd crio docker cri-docker kubelet $(node_units | cut -d ' ' -f 2); do
   state=$(systemctl is-active "$unit" 2> /dev/null)
-  [ "$state" = inactive ] || [ -z "$state" ] || head unit "$unit" "$state"
+  [ "$state" = inactive ] || [ -z "$state" ] || heading unit "$unit" "$state"
 done
 # Source: kube-proxy, `SetDefaults_KubeProxyConfiguration`: with an IPv6 `bindAddress`, its metrics are on ::1.
 rules_written() {
@@ -12,7 +14,7 @@ rules_written() {
 }
 # A kube-proxy service is active before it has written its rules.
 if rules_written 2> /dev/null; then
-  head unit kube-proxy active
+  heading unit kube-proxy active
 elif [ "$(unit_of kube-proxy)" = kube-proxy ] && systemctl is-active -q kube-proxy; then
-  head unit kube-proxy starting
+  heading unit kube-proxy starting
 fi

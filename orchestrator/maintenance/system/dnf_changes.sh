@@ -1,6 +1,6 @@
 # `upgrade_with_dnf OPTION… NAME=VERSION…` upgrades to these versions, even if a repository excludes the packages.
 # New packages are pulled in as dependencies. dnf 4 ignores their names; dnf 5 has to be told to.
-. ./maintenance/packages/dnf/dnf.sh
+. ./cluster/facts/dnf/dnf.sh
 leniently() { ! is_dnf5 || echo --setopt=skip_unavailable=1; }
 upgrade_with_dnf() (
   said=$(in_turn dnf upgrade -y $(leniently) --setopt='*.excludepkgs=' \

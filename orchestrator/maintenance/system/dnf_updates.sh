@@ -1,9 +1,10 @@
 # Simulate an upgrade with dnf. The arguments are those of `updates_of_apt`.
-. ./cluster/facts/temp_dir.sh; . ./maintenance/system/dnf_changes.sh
+. ./cluster/facts/temp_dir.sh
+. ./maintenance/system/dnf_changes.sh
 updates_of_dnf() {
   how=$1 excluded=$2 stays=$3; shift 3
   link_cache "$dir/cache"
-  if ! ask_dnf makecache --refresh > "$dir/said" 2>&1; then head failed; tail -n 3 "$dir/said" | without_credentials | body; return; fi
+  if ! ask_dnf makecache --refresh > "$dir/said" 2>&1; then heading failed; tail -n 3 "$dir/said" | without_credentials | body; return; fi
   # Failing to update a named package is an error. Other packages are updated where possible.
   # Source: Kubernetes' documentation, "Installing kubeadm": `exclude=` of its repository holds its packages.
   case $how in
@@ -11,18 +12,18 @@ updates_of_dnf() {
     all) only=--nobest ;;
     names) only='--best --setopt=*.excludepkgs=' ;;
   esac
-  if [ "$how" = security ] && ! grep -qs 'type="updateinfo"' "$dir"/cache/*/repodata/repomd.xml; then head unmarked; fi
+  if [ "$how" = security ] && ! grep -qs 'type="updateinfo"' "$dir"/cache/*/repodata/repomd.xml; then heading unmarked; fi
   left=$(unnamed "$@"; (set -f; printf '%s\n' $excluded))
   ask_dnf upgrade --assumeno $(leniently) $only --exclude="$(echo "$left" | paste -sd, -)" "$@" > "$dir/table" 2> "$dir/said"
-  head simulated; cat "$dir/table" "$dir/said" | body
-  head installed; rpm -qa --qf '%{NAME} %{EVR}\n' | sed 's/ 0:/ /' | body
-  head security; ask_dnf -q updateinfo list --updates --security 2> /dev/null | body
-  head newer
+  heading simulated; cat "$dir/table" "$dir/said" | body
+  heading installed; rpm -qa --qf '%{NAME} %{EVR}\n' | sed 's/ 0:/ /' | body
+  heading security; ask_dnf -q updateinfo list --updates --security 2> /dev/null | body
+  heading newer
   [ "$how" = names ] ||
     in_copy unheld -q repoquery --upgrades ${only#--nobest} --qf '%{name}\n' 2> /dev/null | body
-  head release; newer_release | body
-  head free; disks "$(dnf_cache)" | body
-  head restarts
+  heading release; newer_release | body
+  heading free; disks "$(dnf_cache)" | body
+  heading restarts
   rpm -qa --qf '@%{NAME}\n%{PREIN}\n%{POSTIN}\n%{PREUN}\n%{POSTUN}\n%{POSTTRANS}\n' |
     awk -v restarts="$RESTARTS" '/^@/ { name = substr($0, 2) } $0 ~ restarts { print name }' | sort -u | body
 }

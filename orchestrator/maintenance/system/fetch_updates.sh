@@ -1,17 +1,5 @@
 # $1 … packages with versions
-# Every package is listed, so apt has nothing to resolve, and a dpkg lock or an interrupted installation does not matter.
-. ./maintenance/system/os_family.sh; . ./maintenance/system/dnf_changes.sh; . ./maintenance/packages/apt/update.sh
 # Parameters: updates...
+. ./maintenance/system/fetch.sh
 set -u
-umask 022
-if [ "$family" = dnf ]; then upgrade_with_dnf --refresh --downloadonly "$@"; exit; fi
-# A package that an interrupted dpkg has unpacked needs no download, and may no longer be in any repository.
-for item; do
-  shift
-  case $(dpkg-query -W -f='${db:Status-Status}=${Version}' "${item%%=*}" 2> /dev/null) in
-    "unpacked=${item#*=}" | "half-configured=${item#*=}") ;;
-    *) set -- "$@" "$item" ;;
-  esac
-done
-[ $# != 0 ] || exit 0
-update && mkdir -p /var/cache/apt/archives && cd /var/cache/apt/archives && apt-get download -q "$@"
+fetch_updates "$@"

@@ -1,30 +1,6 @@
 # $1 packages to hold afterwards; $2 packages that stay marked as installed automatically; $3 packages that require
 # a reboot; $4 … packages with versions
 # Parameters: held auto in_use updates...
+. ./maintenance/system/install.sh
 set -u
-held=$1 auto=$2; export IN_USE="$3"; shift 3
-. ./maintenance/system/os_family.sh; . ./maintenance/system/dnf_changes.sh; . ./at_exit.sh; . ./maintenance/packages/apt/update.sh; . ./maintenance/packages/apt/changes.sh
-# Source: Debian Policy 9.12 for the two files. apt runs Pre-Invoke just before dpkg changes the first package.
-NOTE='for name in $IN_USE; do
-  touch /run/reboot-required
-  grep -qsxF "$name" /run/reboot-required.pkgs || echo "$name" >> /run/reboot-required.pkgs
-done'
-change() {
-  apt-get install -y -q --no-remove --fix-broken --allow-change-held-packages -o DPkg::Lock::Timeout=300 \
-    -o DPkg::Pre-Invoke::="$NOTE" -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@"
-}
-# The repository may have replaced a version since the download. In that case, install the downloaded file.
-fetched() {
-  version=$(echo "${1#*=}" | sed 's/:/%3a/g') name=${1%%=*}
-  set -- "$1" /var/cache/apt/archives/"${name%:*}_${version}"_*.deb
-  if [ -f "$2" ]; then echo "$2"; else echo "$1"; fi
-}
-if [ "$family" = dnf ]; then
-  eval "$NOTE"
-  for name in $(doubled); do case " $* " in *" $name="*) undouble "$name" || exit ;; esac; done
-  upgrade_with_dnf "$@"; exit
-fi
-repair
-change -s "$@" > /dev/null 2>&1 || set -- $(for item; do fetched "$item"; done)
-patient change "$@" || exit
-[ -z "$auto" ] || apt-mark auto $auto > /dev/null
+install_updates "$@"

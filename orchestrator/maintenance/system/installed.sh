@@ -1,6 +1,12 @@
 # $1 … packages with versions
 # Print their state, and which of them have at least that version. A version is compared only if it differs.
-. ./cluster/facts/frame.sh; . ./maintenance/system/os_family.sh; . ./maintenance/system/dnf_changes.sh; . ./cluster/facts/temp_dir.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/system/os_family.sh
+. ./maintenance/system/dnf_changes.sh
+. ./cluster/facts/temp_dir.sh
+set -u
+make_temp_dir
+family=$(os_family)
 wanted=" $* "
 tab=$(printf '\t')
 reached() {
@@ -15,7 +21,7 @@ case $family in
     native=$(dpkg --print-architecture)
     state=$(dpkg-query -W -f='${Package}:${Architecture}\t${Version}\t${Status}\n' $(for item; do echo "${item%%=*}"; done) \
       2> /dev/null | sed "s/^\([^:]*\):\(all\|$native\)$tab/\1$tab/")
-    head auto; apt-mark showauto | body
+    heading auto; apt-mark showauto | body
     ;;
   dnf)
     newer() { [ "$(printf '%s\n' "$1" "$2" | sort -V | tail -n 1)" = "$1" ]; }
@@ -26,9 +32,9 @@ case $family in
     )
     ;;
 esac
-head packages; echo "$state" | body
-head reached; echo "$state" | reached | sort -u > "$dir/reached"; body < "$dir/reached"
+heading packages; echo "$state" | body
+heading reached; echo "$state" | reached | sort -u > "$dir/reached"; body < "$dir/reached"
 # needrestart takes seconds, and is only useful after the installation.
 if [ "$(wc -l < "$dir/reached")" -ge $# ] && command -v needrestart > /dev/null; then
-  head services; needrestart -b -l -r l 2> /dev/null | sed -n 's/^NEEDRESTART-SVC: //p' | body
+  heading services; needrestart -b -l -r l 2> /dev/null | sed -n 's/^NEEDRESTART-SVC: //p' | body
 fi

@@ -1,10 +1,19 @@
 # Pre-reboot checks. First, each running service and what starts it.
-. ./cluster/facts/frame.sh; . ./cluster/facts/temp_dir.sh; . ./maintenance/packages/apt/audit.sh; . ./maintenance/system/os_family.sh
-. ./maintenance/system/dnf_changes.sh; . ./cluster/facts/node_programs.sh; . ./cluster/facts/layout.sh
-head services
+. ./cluster/facts/frame.sh
+. ./cluster/facts/temp_dir.sh
+. ./cluster/facts/apt/audit.sh
+. ./maintenance/system/os_family.sh
+. ./maintenance/system/dnf_changes.sh
+. ./cluster/facts/node_programs.sh
+. ./cluster/facts/layout.sh
+. ./maintenance/system/activity.sh
+set -u
+make_temp_dir
+family=$(os_family)
+heading services
 systemctl show '*.service' --state=running -p Id,UnitFileState,WantedBy,RequiredBy,TriggeredBy,BusName 2> /dev/null | body
 units=$(node_units)
-head needed; echo "$units" | cut -d ' ' -f 2 | body
+heading needed; echo "$units" | cut -d ' ' -f 2 | body
 pid=$(process_of kubelet)
 if [ -n "$pid" ]; then ask kubelet tr '\0' '\n' < "/proc/$pid/cmdline"; fi
 ask settings grep -E '^ *"?failSwapOn"?:' "$kubelet_config"
@@ -94,7 +103,7 @@ would_not_start() {
   fi
 }
 ask broken would_not_start
-if [ -x /sbin/openrc-run ] && ! command -v systemd-run > /dev/null; then head openrc; fi
+if [ -x /sbin/openrc-run ] && ! command -v systemd-run > /dev/null; then heading openrc; fi
 reboots_itself() {
   if apt-config dump Unattended-Upgrade::Automatic-Reboot | grep -q '"true"'; then
     printf 'unattended-upgrades reboots the host\t%s\n' \
@@ -151,4 +160,4 @@ case $family in
   apt) ask unfinished audit ;;
   dnf) ask doubled doubled ;;
 esac
-. ./maintenance/system/other_activity.sh
+describe_activity

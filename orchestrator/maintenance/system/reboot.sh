@@ -1,4 +1,8 @@
-. ./cluster/facts/processes.sh; . ./cluster/facts/own_api.sh; . ./maintenance/components/stop_api_server.sh
+# Runs after: cluster/facts/with_own_api.sh
+. ./cluster/facts/processes.sh
+. ./cluster/facts/own_api.sh
+. ./maintenance/components/stop.sh
+. ./cluster/facts/node_programs.sh
 release_lease() {
   lease=/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager
   own_api --request-timeout=2s get --raw "$lease" | sed "s/\"holderIdentity\":\"$(hostname)_[^\"]*\",//" |
@@ -10,17 +14,17 @@ stopped=$(unit_of rke2)
 stopped=${stopped:-kubelet}
 if runs kube-apiserver; then
   systemctl stop "$stopped" # it would start them again
-  leaders="$(pids_of kube-scheduler) $(pids_of kube-controller-manager)"
-  kill $leaders
-  for process in $leaders; do timeout 2 tail -s 0.1 --pid="$process" -f /dev/null; done
+  stop_component kube-scheduler
+  stop_component kube-controller-manager
   release_lease
-  stop_api_server
+  stop_component kube-apiserver
 elif process=$(process_of kube-apiserver) && [ -n "$process" ]; then
   server=$(unit_of kube-apiserver) leaders="$(unit_of kube-scheduler) $(unit_of kube-controller-manager)"
   stopped="$server $leaders"
   systemctl stop $leaders
   release_lease
-  systemctl stop --no-block "$server"
-  timeout 2 tail -s 0.1 --pid="$process" -f /dev/null || systemctl kill --signal=KILL "$server"
+  port=$(secure_port "$process")
+  terminate unit "$server"
+  await_stop unit "$server" "$grace_s" "$port"
 fi
 systemctl reboot "$@" || systemctl start $stopped

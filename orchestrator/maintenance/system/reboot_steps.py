@@ -31,7 +31,7 @@ from orchestrator.maintenance.health.leases import LeaseAge, node_problem
 from orchestrator.maintenance.health.steps import MOST_PROBLEMS
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.maintenance.system.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
-from orchestrator.shell import script
+from orchestrator.shell import command_line, script
 
 #: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
 #: kube-proxy is active once it has written its rules: until then, the node cannot reach any Service.
@@ -44,7 +44,8 @@ BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
 _SCRIPT = script(__file__, "reboot.sh")
 #: Starts after a delay, so that the SSH command can return cleanly. The argument `-i` ignores inhibitors.
 #: Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
-REBOOT_COMMAND = ("systemd-run", "--collect", "sh", "-c", f"sleep 0.5\n{_SCRIPT}".replace("$", "$$"))
+_DELAYED = command_line('sleep 0.5; exec "$@"', command_line(_SCRIPT))
+REBOOT_COMMAND = ("systemd-run", "--collect", *(word.replace("$", "$$") for word in _DELAYED))
 
 
 class CheckReboot(RunOnce):
@@ -173,6 +174,6 @@ class Reboot(Converge):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
         wait_for_quorum_without(writer, step, "", run)
         run.guard()
-        command = (*REBOOT_COMMAND, "sh", "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
+        command = (*REBOOT_COMMAND, "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
             run_command(writer, step.node, command, timeout_s=30.0, repeatable=False)

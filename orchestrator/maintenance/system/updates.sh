@@ -1,5 +1,12 @@
+. ./cluster/facts/frame.sh
+. ./maintenance/system/os_family.sh
+. ./maintenance/system/apt_updates.sh
+. ./maintenance/system/dnf_updates.sh
+. ./cluster/facts/reboot_required.sh
+set -u
+make_temp_dir
+family=$(os_family)
 # Print the kept-back packages that no argument matches.
-. ./cluster/facts/frame.sh; . ./maintenance/system/os_family.sh; . ./maintenance/system/apt_updates.sh; . ./maintenance/system/dnf_updates.sh
 unnamed() (
   set -f
   for name in $stays; do
@@ -29,9 +36,9 @@ networks=$(systemctl list-units --plain --no-legend --state=active \
   2> /dev/null | sed 's/\.service .*/|/' | tr -d '\n')
 RESTARTS="(deb-systemd-invoke|systemctl|systemd-update-helper|invoke-rc.d|service) .*(${networks}containerd|crio|docker|kubelet|kube-|etcd|k3s|rke2)"
 ask kernel kernel_size
-head system "$family"; (. /etc/os-release; echo "${PRETTY_NAME:-$ID}") | body
+heading system "$family"; (. /etc/os-release; echo "${PRETTY_NAME:-$ID}") | body
 case $family in
   apt) updates_of_apt "$@" ;;
   dnf) updates_of_dnf "$@" ;;
 esac
-. ./cluster/facts/reboot.sh
+describe_reboot

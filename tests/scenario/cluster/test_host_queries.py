@@ -1,8 +1,7 @@
-"""What hosts are asked before an upgrade: the real scripts, on directories below a root of their own."""
+"""What hosts are asked before an upgrade: the real scripts."""
 
 import os
 import socket
-import subprocess
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -17,11 +16,11 @@ from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes import apt_scripts, scripts
-from tests.fakes.hosts import machine
+from tests.fakes.controlplanehost import MANIFEST
 from tests.fakes.openpgp import Signer
-from tests.fakes.processes import HASH, UUID, ProcessTable
-from tests.fakes.restorehost import MANIFEST, Below
+from tests.fakes.shellhost import ShellHost
 
+MANIFESTS = "/etc/kubernetes/manifests"
 POD = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}\nspec:\n  containers:\n  - command:\n    - {name}\n{more}"
 PROXY = """\
     env:
@@ -35,36 +34,22 @@ PROXY = """\
 """
 
 
-class Host:
+class Host(ShellHost):
     """A control plane node's files, and fake binaries that only print fixed output."""
 
     def __init__(self, root):
-        self.root = root
-        self.manifests = root / "etc/kubernetes/manifests"
-        for part in ("bin", "var/tmp", "etc/kubernetes/manifests"):
-            (root / part).mkdir(parents=True)
+        super().__init__(root, "kubectl", "apt-cache", "dpkg-query", "dpkg", "systemctl", "ctr", "kubelet")
+        self.manifests = self.path(MANIFESTS)
         self.program("kubeadm", 'env | grep -i _proxy=; echo "$@"')
-        for name in ("kubectl", "apt-cache", "dpkg-query", "dpkg", "systemctl", "pidof", "ctr", "kubelet"):
-            self.program(name)
 
-    def program(self, name, then=""):
-        path = self.root / "bin" / name
-        path.write_text(f"#!/bin/sh\n{then}\n")
-        path.chmod(0o755)
-
-    def write(self, name, text):
-        (self.manifests / name).write_text(text)
-
-    def ask(self, script, *words):
-        done = machine(Below(self.root), name="cp-1").run(["sh", "-c", script, "sh", *words], timeout_s=60.0)
-        assert done.rc == 0, done.stderr
-        return done.text
+    def manifest(self, name, text):
+        self.write(f"{MANIFESTS}/{name}", text)
 
 
 @pytest.fixture
 def host(tmp_path):
     made = Host(tmp_path)
-    made.write("kube-apiserver.yaml", POD.format(name="kube-apiserver", more=PROXY))
+    made.manifest("kube-apiserver.yaml", POD.format(name="kube-apiserver", more=PROXY))
     return made
 
 
@@ -73,33 +58,32 @@ def with_data(host, name, text="data"):
     database.parent.mkdir(parents=True)
     database.write_text(text)
     os.utime(database, (1780000000, 1780000000))
-    return str(host.root / name)
+    return f"/{name}"
 
 
 def test_other_etcd_data_directory_is_reported_with_its_date(host):
     now, then = with_data(host, "now"), with_data(host, "then")
     (host.root / "same").symlink_to(now)
-    kept = host.root / "kept.yaml"
-    kept.write_text(MANIFEST.format(data=then, pki="/pki"))
+    host.write("/kept.yaml", MANIFEST.format(data=then, pki="/pki"))
 
     answers = [
-        parse_other_data(host.ask(queries.OTHER_DATA.script, now, new), now)
-        for new in (then, str(kept), f"{host.root}/same", f"{host.root}/none", now)
+        parse_other_data(host.do(queries.OTHER_DATA.script, now, new), now)
+        for new in (then, "/kept.yaml", "/same", "/none", now)
     ]
 
     told = OtherData(now, then, "2026-05-28 20:26 UTC")
-    assert answers == [told, told, None, OtherData(now, f"{host.root}/none", ""), None]
+    assert answers == [told, told, None, OtherData(now, "/none", ""), None]
 
 
 @pytest.mark.parametrize("new", ["old/restored", "new"])
 def test_suggested_commands_move_etcds_data_to_kubeadms_directory(host, new):
     with_data(host, "old", "before")
     with_data(host, new, "after")
-    now, then = f"{host.root}/{new}", f"{host.root}/old"
-    host.write("etcd.yaml", f"    path: {now}\n")
+    now, then = f"/{new}", "/old"
+    host.manifest("etcd.yaml", f"    path: {now}\n")
 
     _, commands = keep_data("cp-1", OtherData(now, then, ""), "", (now, then)).split("\n", 1)
-    host.ask(commands.replace("/etc/kubernetes", f"{host.root}/etc/kubernetes"))
+    host.do(commands)
 
     assert (host.manifests / "etcd.yaml").read_text() == f"    path: {then}\n"
     assert [(host.root / name / "member/snap/db").read_text() for name in ("old", "old.old")] == ["after", "before"]
@@ -109,28 +93,25 @@ def test_files_that_the_kubelet_reads_next_to_the_manifests_are_found(host):
     host.program("kubeadm")
     copy = POD.format(name="etcd", more="    name: etcd\n")
     for name in ("etcd.yaml", "etcd.yaml.backup", ".etcd.yaml.swp", "my copy"):
-        host.write(name, copy)
-    host.write("etcd.json", '{"kind": "Pod", "metadata": {"name": "etcd", "namespace": "kube-system"}}')
-    host.write("kube-vip.yaml", POD.format(name="kube-vip", more="    name: etcd\n"))
+        host.manifest(name, copy)
+    host.manifest("etcd.json", '{"kind": "Pod", "metadata": {"name": "etcd", "namespace": "kube-system"}}')
+    host.manifest("kube-vip.yaml", POD.format(name="kube-vip", more="    name: etcd\n"))
     (host.manifests / "old").mkdir()
     (host.manifests / "old/etcd.yaml").write_text(copy)
 
-    found = parse_host("cp-1", host.ask(queries.EXAMINE.script)).second_manifests
+    found = parse_host("cp-1", host.do(queries.EXAMINE.script)).second_manifests
 
-    assert found == tuple(f"{host.manifests}/{name}" for name in ("etcd.json", "etcd.yaml.backup", "my copy"))
+    assert found == tuple(f"{MANIFESTS}/{name}" for name in ("etcd.json", "etcd.yaml.backup", "my copy"))
 
 
-def test_only_the_clusters_own_static_pods_make_a_control_plane(host, tmp_path):
-    table = ProcessTable(tmp_path / "proc")
-    table.start("kube-scheduler", cgroup=f"0::/kubepods.slice/kubepods-pod{HASH}.slice/cri-containerd-1.scope")
-    table.start("kube-apiserver", cgroup=f"0::/kubepods.slice/kubepods-pod{UUID.replace('-', '_')}.slice/x.scope")
-    table.start("etcd")
+def test_only_the_clusters_own_static_pods_make_a_control_plane(host):
+    (host.manifests / "kube-apiserver.yaml").unlink()
+    host.start_static_pod("kube-scheduler")
+    host.start("kube-apiserver", cgroup="0::/kubepods.slice/kubepods-pod3f2504e0_4f89_11d3_9a0c_0305e82c3301.slice/x")
+    host.start("etcd")
 
-    path = {"PATH": f"{host.root}/bin:{os.environ['PATH']}"}
-    argv = ["sh", "-c", table.within(queries.LOOK.script)]
-    said = subprocess.run(argv, capture_output=True, text=True, check=True, env=path)
+    found = parse_host("node-1", host.do(queries.LOOK.script))
 
-    found = parse_host("node-1", said.stdout)
     assert (found.components, found.services) == ({"kube-scheduler": None}, {"etcd"})
     assert not found.control_plane
 
@@ -140,63 +121,59 @@ def test_cluster_api_machines_are_detected_on_a_control_plane_node(host):
     host.program("kubeadm")
     host.program("kubectl", "printf 'cp-1 dev-cp-x7\\nnode-1 \\n'")
 
-    assert parse_host("cp-1", host.ask(queries.EXAMINE.script)).machines == {"cp-1": "dev-cp-x7"}
+    assert parse_host("cp-1", host.do(queries.EXAMINE.script)).machines == {"cp-1": "dev-cp-x7"}
 
 
 def test_kubeadm_that_shadows_the_packaged_one_is_detected(host):
     host.program("apt-get")
     host.program("dpkg-query", "printf 'kubeadm\\t1.36.3-1.1\\thold ok installed\\n'")
-    own = host.root / "kubeadm"
     host.program("kubeadm")
-    host.program("../kubeadm")
-    script = queries.EXAMINE.script.replace("/usr/bin/kubeadm", str(own))
+    shadow = host.program("/usr/local/bin/kubeadm")
 
-    strangers = parse_host("cp-1", host.ask(script)).other_programs
-    own.unlink()
-    own.symlink_to(host.root / "bin/kubeadm")
+    strangers = parse_host("cp-1", host.do(queries.EXAMINE.script)).other_programs
+    shadow.unlink()
+    shadow.symlink_to("/usr/bin/kubeadm")
 
-    assert strangers == {"kubeadm": f"{host.root}/bin/kubeadm"}
-    assert parse_host("cp-1", host.ask(script)).other_programs == {}
+    assert strangers == {"kubeadm": "/usr/local/bin/kubeadm"}
+    assert parse_host("cp-1", host.do(queries.EXAMINE.script)).other_programs == {}
 
 
 @pytest.mark.parametrize("told", [True, False])
-def test_expiry_of_a_repository_key_is_read_from_its_file(host, tmp_path, told):
-    key = tmp_path / "key.gpg"
-    key.write_bytes(Signer("mirror").key(expires=time.time() + 5 * 86400 if told else None))
+def test_expiry_of_a_repository_key_is_read_from_its_file(host, told):
+    host.write("/key.gpg", Signer("mirror").key(expires=time.time() + 5 * 86400 if told else None))
     sources = host.root / "etc/apt/sources.list.d"
     sources.mkdir(parents=True)
-    entry = f"deb [signed-by={key}] https://pkgs.k8s.io/core:/stable:/v1.36/deb/ /\n"
+    entry = "deb [signed-by=/key.gpg] https://pkgs.k8s.io/core:/stable:/v1.36/deb/ /\n"
     (sources / "kubernetes.list").write_text(entry)
     host.program("apt-get")
 
-    script = apt_scripts.OFFERS.script.replace("/etc/apt", f"{host.root}/etc/apt")
-    keys = parse_available(host.ask(script, "1.37")).keys
+    keys = parse_available(host.do(apt_scripts.OFFERS.script, "1.37")).keys
 
     assert [round((at - time.time()) / 86400) for at in keys.values()] == ([5] if told else [])
 
 
 def test_kubeadm_gets_the_manifests_proxies_if_its_environment_has_none(host):
     command = "export no_proxy=mine\nwith_proxies kubeadm upgrade; env | grep -c HTTP_PROXY || true"
-    said = host.ask(scripts.whole("cluster/facts/proxies.sh") + command)
+    said = host.do(scripts.using("cluster/facts/proxies.sh", command))
 
-    assert sorted(said.split("\n")) == ["0", "HTTP_PROXY=http://10.0.0.9:3128", "no_proxy=mine", "upgrade"]
+    assert sorted(said.splitlines()) == ["0", "HTTP_PROXY=http://10.0.0.9:3128", "no_proxy=mine", "upgrade"]
 
 
 def test_patches_do_not_count_as_manual_edits(host):
     (host.root / "etc/kubernetes/admin.conf").touch()
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     for name in names:
-        host.write(f"{name}.yaml", POD.format(name=name, more="    - --v=4\n"))
+        host.manifest(f"{name}.yaml", POD.format(name=name, more="    - --v=4\n"))
     host.program("kubectl", "printf 'apiVersion: kubeadm.k8s.io/v1beta4\\nkind: ClusterConfiguration\\n'")
-    host.program("kubeadm", f"cp {host.manifests}/*.yaml $KUBEADM_INIT_DRYRUN_DIR")
-    same = parse_edited(host.ask(queries.EDITED.script, "v1.36.3", "/etc/patches"))
+    host.program("kubeadm", f"cp {MANIFESTS}/*.yaml $KUBEADM_INIT_DRYRUN_DIR")
+    same = parse_edited(host.do(queries.EDITED.script, "v1.36.3", "/etc/patches"))
     host.program(
         "kubeadm",
-        f"sed s/v=4/v=2/ {host.manifests}/kube-scheduler.yaml > $KUBEADM_INIT_DRYRUN_DIR/x\n"
-        f"cp {host.manifests}/*.yaml $KUBEADM_INIT_DRYRUN_DIR; cd $KUBEADM_INIT_DRYRUN_DIR; mv x kube-scheduler.yaml",
+        f"sed s/v=4/v=2/ {MANIFESTS}/kube-scheduler.yaml > $KUBEADM_INIT_DRYRUN_DIR/x\n"
+        f"cp {MANIFESTS}/*.yaml $KUBEADM_INIT_DRYRUN_DIR; cd $KUBEADM_INIT_DRYRUN_DIR; mv x kube-scheduler.yaml",
     )
 
-    diff, why = parse_edited(host.ask(queries.EDITED.script, "v1.36.3", "/etc/patches"))
+    diff, why = parse_edited(host.do(queries.EDITED.script, "v1.36.3", "/etc/patches"))
 
     assert same == ("", "")
     assert [line for line in diff.splitlines() if line[:1] in "+-"][2:] == ["-    - --v=4", "+    - --v=2"]
@@ -211,11 +188,11 @@ def test_volume_added_to_etcds_manifest_is_a_manual_edit(host):
         .replace("dir=/data", "dir=/old")
         .replace("Path: /data", "Path: /old")
     )
-    host.write("etcd.yaml", moved.replace("path: /pki/etcd", "path: /my/certs"))
+    host.manifest("etcd.yaml", moved.replace("path: /pki/etcd", "path: /my/certs"))
     host.program("kubectl", "printf 'apiVersion: kubeadm.k8s.io/v1beta4\\nkind: ClusterConfiguration\\n'")
     host.program("kubeadm", f"[ \"$1\" = upgrade ] || cat > $KUBEADM_INIT_DRYRUN_DIR/etcd.yaml <<'END'\n{made}END")
 
-    diff, why = parse_edited(host.ask(queries.EDITED.script, "v1.36.3"))
+    diff, why = parse_edited(host.do(queries.EDITED.script, "v1.36.3"))
 
     assert [line for line in diff.splitlines() if line[:1] in "+-"][2:] == [
         "-      path: /my/certs",
@@ -241,7 +218,7 @@ def test_each_kubeadm_version_gets_the_preflight_command_it_supports(host, versi
     host.program("apt-cache")
     host.program("dpkg-deb", f'mkdir -p "$3/usr/bin"; cd "$3/usr/bin"; echo \'{new}\' > kubeadm; chmod 755 kubeadm')
 
-    [complaint], _ = parse_preflight(host.ask(apt_scripts.PREFLIGHT.script, "1.37", "1.37.2-1.1", version))
+    [complaint], _ = parse_preflight(host.do(apt_scripts.PREFLIGHT.script, "1.37", "1.37.2-1.1", version))
 
     assert complaint.text == asked
 
@@ -268,20 +245,17 @@ NOT_INSTALLED = "install unattended-upgrades, needrestart or needs-restarting"
 )  # fmt: skip
 def test_reboot_required_file_is_read(host, files, restarting, reboot):
     for name, text in files.items():
-        (host.root / name).parent.mkdir(parents=True, exist_ok=True)
-        (host.root / name).write_text(text)
+        host.write(name, text)
     if restarting:
         host.program("needs-restarting", f"[ \"$*\" = -r ] || exit 9\necho '{restarting[1]}'\nexit {restarting[0]}")
-    script = queries.REBOOT.script.replace("/run/", f"{host.root}/run/").replace("/etc/", f"{host.root}/etc/")
 
-    assert parse_reboot(host.ask(script)) == reboot
+    assert parse_reboot(host.do(queries.REBOOT.script)) == reboot
 
 
 def test_dnf_plugin_is_used_without_needs_restarting(host):
     host.program("dnf", f"[ \"$*\" != '-q needs-restarting -r' ] || {{ echo '{CORE}Reboot is required'; exit 1; }}")
-    script = queries.REBOOT.script.replace("/run/", f"{host.root}/run/")
 
-    assert parse_reboot(host.ask(script)) == RebootNeed(required=True, packages=("glibc", "kernel"))
+    assert parse_reboot(host.do(queries.REBOOT.script)) == RebootNeed(required=True, packages=("glibc", "kernel"))
 
 
 @pytest.mark.parametrize(
@@ -295,28 +269,20 @@ def test_dnf_plugin_is_used_without_needs_restarting(host):
 )
 def test_needrestart_reports_whether_the_newest_kernel_runs(host, status, boot, reboot):
     for name, text in {"boot/vmlinuz-6.1.0-38-amd64": "", "proc/stat": f"btime {boot}\n"}.items():
-        (host.root / name).parent.mkdir()
-        (host.root / name).write_text(text)
+        host.write(name, text)
     host.program(
         "needrestart", f"[ \"$*\" = '-b -k' ] && echo 'NEEDRESTART-KCUR: 6.1.0-37'; echo 'NEEDRESTART-KSTA: {status}'"
     )
-    script = queries.REBOOT.script
-    for place in ("/run/", "/etc/", "/boot/", "/proc/"):
-        script = script.replace(place, f"{host.root}{place}")
 
-    assert parse_reboot(host.ask(script)) == reboot
+    assert parse_reboot(host.do(queries.REBOOT.script)) == reboot
 
 
 @pytest.mark.parametrize(("boot", "needed"), [(0, True), (4_000_000_000, False)])
 def test_kernel_installed_since_boot_needs_a_reboot_as_a_fallback(host, boot, needed):
     for name, text in {"boot/vmlinuz-6.1.0-37-amd64": "", "proc/stat": f"cpu 1\nbtime {boot}\nprocesses 1\n"}.items():
-        (host.root / name).parent.mkdir()
-        (host.root / name).write_text(text)
-    script = queries.REBOOT.script
-    for place in ("/run/", "/etc/", "/boot/", "/proc/"):
-        script = script.replace(place, f"{host.root}{place}")
+        host.write(name, text)
 
-    assert parse_reboot(host.ask(script)) == RebootNeed(required=needed)
+    assert parse_reboot(host.do(queries.REBOOT.script)) == RebootNeed(required=needed)
 
 
 @pytest.mark.parametrize(
@@ -338,20 +304,22 @@ def test_kube_proxy_counts_as_started_when_it_has_written_its_rules(host, metric
         def log_message(self, *_):
             pass
 
+    host.shares_network = True
     with HTTPServer(("127.0.0.1", 0), Metrics) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        answer = sections(host.ask(BOOT.script.replace("/10249", f"/{server.server_port}")))
+        answer = sections(host.do(BOOT.script.replace("/10249", f"/{server.server_port}")))
         server.shutdown()
 
     assert [section.words[0] for section in answer.get("unit", ())] == units
 
 
 def test_connections_are_tried_and_nothing_is_sent(host):
+    host.shares_network = True
     with socket.create_server(("127.0.0.1", 0)) as open_, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))  # nobody listens there
         there, not_there = open_.getsockname(), closed.getsockname()
 
-        answer = host.ask(queries.CONNECT.script, *map(str, (*there, *not_there)))
+        answer = host.do(queries.CONNECT.script, *map(str, (*there, *not_there)))
         connection, _ = open_.accept()
         with connection:
             sent = connection.recv(1)

@@ -1,12 +1,12 @@
 """Whose process is whose on a control plane: the real script, on process tables of each runtime and driver."""
 
-import subprocess
-
 import pytest
 
 from tests.fakes import scripts
-from tests.fakes.processes import HASH, UUID, ProcessTable
+from tests.fakes.shellhost import ShellHost
 
+UUID = "3f2504e0-4f89-11d3-9a0c-0305e82c3301"
+HASH = "0123456789abcdef0123456789abcdef"
 OTHER = HASH[::-1]
 #: Where a container of the pod is; `{0}` is the pod's UID. Seen, or as the sources of each have it.
 GROUPS = {
@@ -20,29 +20,15 @@ GROUPS = {
 }  # fmt: skip
 
 
-class Host:
-    """A control plane with processes, manifests and the kubelet's directories of logs."""
-
-    def __init__(self, directory):
-        self.directory = directory
-        self.processes = ProcessTable(directory / "proc")
-        self.logs, self.manifests = directory / "pods", directory / "manifests"
-        self.logs.mkdir()
-        self.manifests.mkdir()
-
-    def pod(self, program, uid, name="", **how):
+class Host(ShellHost):
+    def pod(self, program, uid, name="", group=GROUPS["v2, cgroupfs"]):
         """A container's process; `name` is the pod's, with its namespace."""
         if name:
-            (self.logs / f"{name}_{uid}").mkdir()
-        group = how.pop("group", GROUPS["v2, cgroupfs"])
-        return self.processes.start(program, cgroup=group.format(uid), **how)
+            self.path(f"/var/log/pods/{name}_{uid}").mkdir(parents=True)
+        return self.start(program, cgroup=group.format(uid))
 
-    def run(self, command):
-        script = self.processes.within(scripts.whole("cluster/facts/processes.sh"))
-        script = script.replace("/var/log/pods", str(self.logs))
-        script = script.replace("/etc/kubernetes/manifests", str(self.manifests))
-        script = script.replace("/etc/kubernetes", str(self.directory))
-        done = subprocess.run(["sh", "-c", f"set -eu\n{script}{command}"], capture_output=True, text=True, check=False)
+    def found(self, command):
+        done = self.run(scripts.using("cluster/facts/processes.sh", f"set -eu\n{command}"))
         assert not done.stderr
         return [int(word) for word in done.stdout.split()]
 
@@ -58,34 +44,34 @@ def test_static_pod_is_found_by_its_cgroup_and_an_application_pod_is_not(host, g
     uid = UUID.replace("-", "_") if "slice" in group else UUID
     host.pod("etcd", uid, "default_app-etcd", group=group)
 
-    assert host.run("pids_of etcd") == [own]
-    assert host.run("services etcd") == []
+    assert host.found("pids_of etcd") == [own]
+    assert host.found("services etcd") == []
 
 
 def test_services_and_other_static_pods_are_not_attributed_to_kubeadm(host):
-    service = host.processes.start("etcd")
+    service = host.start("etcd")
     host.pod("etcd", HASH, "default_etcd-cp-1")
     host.pod("etcd", OTHER, "kube-system_etcd-events-cp-1")
-    (host.manifests / "etcd-events.yaml").write_text("metadata:\n  name: etcd-events\n")
+    host.write("/etc/kubernetes/manifests/etcd-events.yaml", "metadata:\n  name: etcd-events\n")
 
-    assert host.run("pids_of etcd; ! runs etcd") == []
-    assert host.run("services etcd") == [service]
+    assert host.found("pids_of etcd; ! runs etcd") == []
+    assert host.found("services etcd") == [service]
 
 
 @pytest.mark.parametrize("group", [GROUPS["v2, cgroupfs"], GROUPS["v2, systemd, CRI-O"]])
 def test_static_pod_uses_the_uid_from_its_manifest(host, group):
     """As if the manifest was created from the output of `kubectl get pod -o yaml`."""
-    (host.manifests / "etcd.yaml").write_text(f"metadata:\n  name: etcd\n  uid: {UUID}\n")
+    host.write("/etc/kubernetes/manifests/etcd.yaml", f"metadata:\n  name: etcd\n  uid: {UUID}\n")
     own = host.pod("etcd", UUID.replace("-", "_") if "slice" in group else UUID, group=group)
     host.pod("etcd", f"{UUID[:-1]}2")
 
-    assert host.run("pids_of etcd") == [own]
+    assert host.found("pids_of etcd") == [own]
 
 
 def test_process_with_deleted_logs_or_a_replaced_binary_still_counts(host):
     """Else its data would be moved while it runs."""
-    old = host.pod("etcd", HASH, suffix=" (deleted)")
+    old = host.pod("etcd (deleted)", HASH)
     new = host.pod("etcd", OTHER, "kube-system_etcd-cp-1")
     host.pod("etcdctl", HASH)
 
-    assert host.run("pids_of etcd; runs etcd") == [old, new]
+    assert host.found("pids_of etcd; runs etcd") == [old, new]

@@ -25,7 +25,7 @@ from tests.fakes import scripts
 from tests.fakes.application import SiteApp, SiteApps
 from tests.fakes.kubeadm_pki import PkiApp, PkiCluster
 from tests.fakes.power import PowerApp, PowerCluster
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 from tests.fakes.site_machines import snapshot_of
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.time import FakeClock
@@ -243,7 +243,7 @@ def test_each_printed_command_resolves_a_trial(cli, tmp_path, way):
 # ---- the query, after the scripts that begin and end the states -----------------------------------------------------
 
 
-class Host(RootedHost):
+class Host(ShellHost):
     """A control plane node on which nothing runs."""
 
     def __init__(self, root):
@@ -251,9 +251,6 @@ class Host(RootedHost):
         self.program("systemctl", "echo ActiveState=inactive")
         for name in ("etcd", "kube-scheduler"):
             self.write(f"{MANIFESTS}/{name}.yaml", f"metadata:\n  name: {name}\nspec:\n  containers:\n  - name: etcd\n")
-
-    def ask(self, _node, query):
-        return self.run(query.script).stdout.decode().replace(str(self.root.parent / "root"), "")
 
     def states(self):
         return [each.state for each in read_states(self, ["cp-1"])]
@@ -268,25 +265,27 @@ def host(tmp_path):
     ("plan", "state"), [("cluster-stop", UnfinishedState.STOPPED), (RUN, UnfinishedState.RESTORING)]
 )
 def test_held_unit_is_a_state_until_the_hold_is_removed(host, plan, state):
-    units = f"plan={plan} units=kubelet=kubelet\n{scripts.whole('maintenance/components/static_pod_units.sh')}"
+    def call(function):
+        code = f"plan={plan} units=kubelet=kubelet\n{function} kubelet"
+        host.do(scripts.using("maintenance/components/static_pod_units.sh", code))
 
-    host.run(f"{units}hold kubelet")
+    call("hold")
     held = host.states()
-    host.run(f"{units}let_go kubelet")
+    call("release")
 
     assert (held, host.states()) == ([state], [])
 
 
 def test_manifest_that_a_restore_moved_is_a_state(host):
-    host.run(f'plan={RUN}\n{scripts.whole("cluster/facts/places.sh")}mkdir "$aside"; mv "$pods/etcd.yaml" "$aside"')
+    host.do(scripts.using("cluster/facts/places.sh", f'use_plan {RUN}; mkdir "$aside"; mv "$pods/etcd.yaml" "$aside"'))
 
     assert refusal(host, "upgrade apply")[0].startswith(f"orchestrator resume {RUN}")
 
 
 def test_stage_of_a_ca_replacement_is_a_state_until_it_is_removed(host):
-    host.run(f"echo cluster.new YQ== | ( {scripts.whole('commands/certificates/create_stage.sh')} )", "trust")
+    host.do(scripts.whole("commands/certificates/create_stage.sh"), "trust", stdin="cluster.new YQ==\n")
     staged = host.states()
-    host.run(scripts.whole("commands/certificates/remove_stage.sh"))
+    host.do(scripts.whole("commands/certificates/remove_stage.sh"))
 
     assert (staged, host.states()) == ([UnfinishedState.REPLACING_CA], [])
 
@@ -305,7 +304,7 @@ def test_printed_move_resolves_a_stray_manifest_and_keeps_every_component(host, 
     host.write(f"{MANIFESTS}/.etcd.yaml.swp", "metadata:\n  name: etcd\n")
     host.write(f"{MANIFESTS}/backup.yaml", "metadata:\n  name: etcd-backup\n")
 
-    host.run(refusal(host, "certificates replace-ca")[0])
+    host.do(refusal(host, "certificates replace-ca")[0])
 
     assert host.states() == []
     assert host.path(f"{MANIFESTS}/kube-apiserver.yaml").exists() is ("apiserver" in name)

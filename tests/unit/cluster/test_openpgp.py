@@ -70,7 +70,7 @@ def test_revocation_survives_a_merge_with_a_later_copy():
 @pytest.mark.parametrize(
     ("copy", "extended"),
     [
-        (OURS.key(ENDS - 1), True),
+        (OURS.key(ENDS - 1, signed=CREATED + 1), True),
         (OURS.key(ENDS), False),
         (OURS.key(ENDS - 1, revoked=True), False),
         (OURS.key(ENDS - 1, signed=CREATED + 99), False),

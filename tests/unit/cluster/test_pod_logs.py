@@ -1,4 +1,4 @@
-"""What is quoted from the log of a static pod. The scripts read a directory that stands for a host."""
+"""What is quoted from the log of a static pod."""
 
 import json
 import os
@@ -9,7 +9,7 @@ from orchestrator.cluster.facts import pod_logs
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.sections import sections
 from tests.fakes import scripts
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 
 STARTING = "I0114 02:00:01.000001       1 options.go:249] external host was not specified"
 FAILED = 'E0114 02:00:01.000002       1 run.go:72] "command failed" err="open /etc/keys.yaml: no such file"'
@@ -59,28 +59,24 @@ def test_objects_that_the_api_server_cannot_read_are_quoted(log, causes):
 
 
 def test_only_the_newest_recent_log_of_a_component_with_a_manifest_is_read(tmp_path):
-    host = RootedHost(tmp_path / "host")
+    host = ShellHost(tmp_path / "host")
     for name in ("kube-apiserver", "kube-scheduler"):
         host.write(f"/etc/kubernetes/manifests/{name}.yaml")
 
     def log(name, file, line, age_s):
-        path = host.write(f"/pods/kube-system_{name}-cp-1_{file}/{name}/0.log", cri(STARTING, line))
+        path = host.write(f"/var/log/pods/kube-system_{name}-cp-1_{file}/{name}/0.log", cri(STARTING, line))
         os.utime(path, (path.stat().st_mtime - age_s,) * 2)
-
-    def run(script):
-        own = script.replace("/var/log/pods", str(host.path("/pods"))).replace("/proc/", f"{host.root}/proc/")
-        return host.run(own).stdout.decode()
 
     log("kube-apiserver", "a", "Error: new", 0)
     log("kube-apiserver", "b", "Error: before the manifest changed", 60)
     log("kube-scheduler", "a", "Error: yesterday", 86400)
     log("etcd", "a", "Error: stopped on purpose", 0)
 
-    assert pod_logs.crashes(sections(run(pod_logs.CRASHES.script))) == ["kube-apiserver exited: Error: new"]
-    assert run(scripts.whole("cluster/facts/pod_logs.sh") + "last_log_line kube-apiserver") == "Error: new\n"
+    assert pod_logs.crashes(sections(host.do(pod_logs.CRASHES.script))) == ["kube-apiserver exited: Error: new"]
+    assert host.do(scripts.using("cluster/facts/pod_logs.sh", "last_log_line kube-apiserver")) == "Error: new\n"
     for kubelet_started, crashes in (("-1 hour", 1), ("+1 hour", 0)):
         host.program("systemctl", f"date -u -d '{kubelet_started}' '+%a %F %T UTC'")
-        assert len(pod_logs.crashes(sections(run(pod_logs.CRASHES.script)))) == crashes
+        assert len(pod_logs.crashes(sections(host.do(pod_logs.CRASHES.script)))) == crashes
 
 
 @pytest.mark.parametrize(

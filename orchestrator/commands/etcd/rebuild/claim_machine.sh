@@ -1,6 +1,10 @@
 # Check that the machine is fresh, and mark it: everything that is there from now on belongs to this plan.
 # shellcheck disable=SC2174  # the parent directory exists
-. ./commands/etcd/rebuild/machine.sh; . ./maintenance/components/occupied.sh
+# Parameters: plan data
+. ./commands/etcd/rebuild/machine.sh
+. ./maintenance/components/occupied.sh
+set -eu; umask 077
+use_rebuild "$1" "$2"; shift 2
 mkdir -p -m 700 "$here"
 [ ! -e "$mark/own" ] || exit 0
 found=$(occupied "$data" | tr '\n' ' ')

@@ -1,6 +1,10 @@
 # $1 the plan's name; $2 etcd's data directory
-plan=$1 data=$2
-. ./commands/etcd/rebuild/places.sh; . ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./maintenance/components/occupied.sh
+. ./commands/etcd/rebuild/places.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/processes.sh
+. ./maintenance/components/occupied.sh
+set -u
+use_rebuild "$1" "$2"
 ask name hostname
 ask addresses sh -c 'ip -o addr show | sed "s/.* inet6* \([^ /]*\).*/\1/"'
 ask kubeadm kubeadm version -o short
@@ -10,18 +14,18 @@ ask runtime systemctl is-active containerd crio
 ask service systemctl is-active kubelet
 ask manifests sh -c 'cd "$1" && ls ./*.yaml' sh "$pods"
 ask aside sh -c 'cd "$1" && ls ./*.yaml' sh "$aside"
-head others
+heading others
 for other in "$state"/rebuilt-*; do
   case $other in *.new | *.gone) continue ;; esac
   [ ! -e "$other/own" ] || [ -e "$other/ended" ] || [ "$other" = "$mark" ] || echo "${other#*/rebuilt-}"
 done | body
 for name in $programs; do
-  for pid in $(pids_of "$name"); do head process "$name" "$pid"; done
+  for pid in $(pids_of "$name"); do heading process "$name" "$pid"; done
 done
-if [ -e "$mark/own" ]; then head own; else occupied "$data" | while read -r file; do head occupied "$file"; done; fi
-[ ! -e "$mark/placed" ] || head placed
-[ ! -e "$state/$plan/set.tar" ] || head set
-[ ! -e "$state/$plan/snapshot.db" ] || head snapshot
-[ ! -e "$data/member" ] || head member
-[ ! -e "$mark/ended" ] || head ended
-head end
+if [ -e "$mark/own" ]; then heading own; else occupied "$data" | while read -r file; do heading occupied "$file"; done; fi
+[ ! -e "$mark/placed" ] || heading placed
+[ ! -e "$state/$plan/set.tar" ] || heading set
+[ ! -e "$state/$plan/snapshot.db" ] || heading snapshot
+[ ! -e "$data/member" ] || heading member
+[ ! -e "$mark/ended" ] || heading ended
+heading end

@@ -1,7 +1,10 @@
 # Source: kubeadm, `init phase kubelet-finalize`: the kubelet's kubeconfig was created with a certificate that expires in
 # a year. From now on it points to the certificate that the kubelet renews.
+# Parameters: plan data
 . ./commands/etcd/rebuild/machine.sh
-own "$mark"
+set -eu; umask 077
+use_rebuild "$1" "$2"; shift 2
+require_own "$mark"
 n=0
 while grep -q '^rotateCertificates: true' /var/lib/kubelet/config.yaml &&
   [ ! -e /var/lib/kubelet/pki/kubelet-client-current.pem ]; do

@@ -3,9 +3,12 @@
 # sign. It rejects half of a key pair, which a killed kubeadm leaves behind. A kubelet without its settings restarts in a
 # loop, and must not start with only some of them. It runs every manifest in its directory, so the manifests are kept
 # next to it for now.
-. ./at_exit.sh; . ./commands/etcd/rebuild/machine.sh
-# Parameters: signed...
-own "$mark"
+# Parameters: plan data signed...
+. ./at_exit.sh
+. ./commands/etcd/rebuild/machine.sh
+set -eu; umask 077
+use_rebuild "$1" "$2"; shift 2
+require_own "$mark"
 at_exit 'rm -rf -- "$here/files/host"'
 systemctl stop kubelet 2> /dev/null || true
 made() {

@@ -1,6 +1,12 @@
-# The paths of a rebuild, for the plan `$plan` and etcd's data directory `$data`. Each file that a plan puts on a machine
-# is listed in `$mark` first. `resume` recognizes the plan's own files by that list, and `undo` removes
+# The paths of a rebuild, which `use_rebuild PLAN DATA` sets; DATA is etcd's data directory. Each file that a plan puts on
+# a machine is listed in `$mark` first. `resume` recognizes the plan's own files by that list, and `undo` removes
 # them. A rebuild creates kubeadm's default paths: `recovery_set.why_not_rebuilt` refuses sets with others.
 . ./cluster/facts/places.sh
-mark=$state/rebuilt-$plan here=$state/$plan config=$state/$plan/files/kubeadm.yaml
 programs='etcd kube-apiserver kube-controller-manager kube-scheduler'
+use_rebuild() {
+  use_plan "$1"
+  data=$2
+  mark=$state/rebuilt-$plan here=$state/$plan config=$state/$plan/files/kubeadm.yaml
+  if mountpoint -q "$data"; then stage=$data/.rebuild-$plan kept=$data/.rebuilt-$plan; else
+    stage=$data.rebuild-$plan kept=$data.rebuilt-$plan; fi
+}

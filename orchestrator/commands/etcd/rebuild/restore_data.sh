@@ -1,14 +1,19 @@
 # $1 … the member and its cluster, as restore_snapshot.sh
 # All members are restored from one snapshot, each under its own name, with one token. So they are one cluster when they
 # start.
-. ./at_exit.sh; . ./commands/etcd/rebuild/machine.sh; . ./maintenance/etcd/restore_tool.sh; . ./maintenance/etcd/restore_snapshot.sh
-# Parameters: name peer cluster token bump trailer
-own "$mark"
+# Parameters: plan data name peer cluster token bump trailer
+. ./at_exit.sh
+. ./commands/etcd/rebuild/machine.sh
+. ./maintenance/etcd/restore_tool.sh
+. ./maintenance/etcd/restore_snapshot.sh
+set -eu; umask 077
+use_rebuild "$1" "$2"; shift 2
+require_own "$mark"
 [ ! -e "$data/member" ] || exit 0
 ! runs etcd || { echo "etcd runs" >&2; exit 6; }
 # shellcheck disable=SC2174  # the mode is for the data directory's parent only
 mkdir -p -m 755 -- "$(dirname -- "$data")"
-at_exit packed
+at_exit unmount_images
 find_restore_tool "$(image_in "$(manifest_of etcd)")" "$here/files/tools"
 require_restore_tool
 restore_snapshot "$restore_tool" "$stage" "$here/snapshot.db" "$@"

@@ -1,18 +1,14 @@
 # $1 whether etcd ran on the data, which is then kept: yes or no
 # `kubeadm reset` removes containers, mounts and its files. It must not look for etcd, which is gone. Files that were
 # there before are put back. The mark is removed last, so that a killed script starts over.
+# Parameters: plan data keep
 . ./commands/etcd/rebuild/machine.sh
-# Parameters: keep
-own "$mark"
+. ./maintenance/components/stop.sh
+set -eu; umask 077
+use_rebuild "$1" "$2"; shift 2
+require_own "$mark"
 systemctl stop kubelet 2> /dev/null || true
-n=0
-for name in $programs; do
-  while runs "$name"; do
-    n=$((n + 1)); [ "$n" -lt 120 ] || { echo "$name does not stop" >&2; exit 6; }
-    for process in $(pids_of "$name"); do kill -KILL "$process" 2> /dev/null || true; done
-    sleep 0.5
-  done
-done
+for name in $programs; do await_stop pod "$name" 0; done
 if [ "$1" = yes ] && [ -e "$data/member" ] && [ ! -e "$kept/member" ]; then
   mkdir -p -- "$kept"; mv -- "$data/member" "$kept/member"
 fi

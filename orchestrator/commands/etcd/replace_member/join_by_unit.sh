@@ -3,8 +3,14 @@
 # them, and etcd reads these two settings only while it has no data.
 # Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
 # variable, too; of two equal flags the last counts. systemd.exec(5): a later EnvironmentFile wins over all before.
-. ./maintenance/components/etcd_data.sh; . ./maintenance/etcd/member.sh; . ./commands/etcd/replace_member/join_files.sh
-# Parameters: cluster
+# Parameters: plan data target units cluster
+# Runs after: maintenance/etcd/with_member.sh
+. ./maintenance/components/etcd_data.sh
+. ./maintenance/etcd/member.sh
+. ./commands/etcd/replace_member/join_files.sh
+set -eu; umask 077
+find_etcd_places "$@"; shift 4
+find_join_files
 cluster=$1
 [ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) no longer starts the cluster's etcd" >&2; exit 8; }
 rm -f -- "$join.members" "$join.conf"; systemctl daemon-reload
@@ -25,7 +31,7 @@ command_line() {
   if [ -n "$settings" ]; then
     cp -p -- "$settings" "$join.yaml"
     {
-      awk '/^[^ \t]/ { own = /^initial-cluster(-state)? *:/ } !own' "$settings"
+      awk '/^[^ \t]/ { replaced = /^initial-cluster(-state)? *:/ } !replaced' "$settings"
       printf 'initial-cluster: "%s"\ninitial-cluster-state: existing\n' "$quoted"
     } > "$join.yaml"
     chcon --reference="$settings" "$join.yaml" 2> /dev/null || true

@@ -1,4 +1,9 @@
-. ./maintenance/components/etcd_data.sh; . ./commands/etcd/replace_member/join_files.sh
+# Parameters: plan data target units
+. ./maintenance/components/etcd_data.sh
+. ./commands/etcd/replace_member/join_files.sh
+set -eu; umask 077
+find_etcd_places "$@"; shift 4
+find_join_files
 rm -f -- "$join.conf" "$join.new" "$join.env" "$join.yaml"
 systemctl daemon-reload
 rm -f -- "$join.members"; rmdir -- "$(drop_ins etcd)" 2> /dev/null || true

@@ -1,9 +1,11 @@
 # $1 … NAME SHA256 PATH of each manifest that was moved out of the kubelet's directory by hand
 # They join the manifests that this run moves aside, so the run starts these components again like the others. The
 # plan's checksum is compared with a copy that nobody else can change.
+# Parameters: plan data target units manifests...
 . ./maintenance/components/etcd_data.sh
+set -eu; umask 077
+find_etcd_places "$@"; shift 4
 # shellcheck disable=SC2174  # the parent directory exists
-# Parameters: manifests...
 mkdir -p -m 700 "$aside"
 while [ "$#" -gt 0 ]; do
   name=$1 sha256=$2 path=$3; shift 3

@@ -1,6 +1,10 @@
 # Files that are newer than the stamp were written by an etcd that ran on the restored data.
-. ./maintenance/components/etcd_data.sh; . ./commands/etcd/flush_moves.sh
-none etcd kube-apiserver
+# Parameters: plan data target units
+. ./maintenance/components/etcd_data.sh
+. ./commands/etcd/flush_moves.sh
+set -eu; umask 077
+find_etcd_places "$@"; shift 4
+require_stopped etcd kube-apiserver
 [ -e "$stamp" ] || : > "$stamp"
 [ -z "$target" ] || before=$kept
 [ -e "$stage/ready" ] || [ -e "$before" ] || { echo "nothing was restored at $stage" >&2; exit 7; }
@@ -10,7 +14,7 @@ if [ -n "$target" ]; then
     cp -p -- "$aside/etcd.yaml" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$kept"
   fi
   [ -e "$target" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$target"; }
-  pointed "$kept" > "$kept.new" || { echo "etcd.yaml does not use $data as kubeadm does" >&2; exit 8; }
+  with_new_directory "$kept" > "$kept.new" || { echo "etcd.yaml does not use $data as kubeadm does" >&2; exit 8; }
   chmod --reference="$kept" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$aside/etcd.yaml"
 elif [ -z "$inside" ]; then
   # If the data was deleted, nothing has recreated a service's directory.
@@ -18,7 +22,7 @@ elif [ -z "$inside" ]; then
   [ -e "$data" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$data"; }
 else
   mkdir -p "$before"
-  [ -e "$before/moved" ] || { over "$data" "$before"; : > "$before/moved"; }
-  if [ -e "$stage" ]; then over "$stage" "$data"; rm -rf -- "$stage"; fi
+  [ -e "$before/moved" ] || { move_entries "$data" "$before"; : > "$before/moved"; }
+  if [ -e "$stage" ]; then move_entries "$stage" "$data"; rm -rf -- "$stage"; fi
 fi
 flush_moves

@@ -8,13 +8,15 @@
 #   revision that does not exist yet gets no events. The data is replaced while etcd and the API server are stopped.
 #   Source: etcd's documentation, "Disaster recovery", and `etcdutl snapshot restore --help`.
 # Parameters: data plan manifests...
+. ./cluster/facts/places.sh
+. ./cluster/facts/data_of.sh
+. ./maintenance/components/kubelet.sh
+. ./maintenance/etcd/restore_tool.sh
+. ./maintenance/components/stop.sh
 set -eu; umask 077
 data=$1 mark=$2
 shift 2
-. ./cluster/facts/places.sh; . ./cluster/facts/data_of.sh; . ./maintenance/components/kubelet.sh
-. ./maintenance/etcd/restore_tool.sh; . ./commands/upgrade/close_connections.sh
-port=$(sed -n 's/.*--secure-port=//p' "$pods/kube-apiserver.yaml" 2> /dev/null) || true; port=${port:-6443}
-at_exit 'packed; awake'
+at_exit 'unmount_images; start_kubelet'
 keep="/etc/kubernetes/tmp/rollback-$mark"
 backup="$keep/back"
 mkdir -p "$backup"
@@ -25,22 +27,6 @@ for given; do
   elif [ -f "$given" ]; then collect "$given"
   elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is missing" >&2; exit 7; fi
 done
-# If etcd's data is replaced, the API server is killed after 4 s: its clients have to start over anyway.
-gone() {
-  for name in "$@"; do end_by_hand TERM "$name"; done
-  i=0 closed=0
-  for name in "$@"; do
-    patience=60; if [ -n "$data" ] && [ "$name" = kube-apiserver ]; then patience=8; fi
-    while runs "$name"; do
-      i=$((i + 1)); [ "$i" -lt 240 ] || { echo "$name did not stop" >&2; exit 5; }
-      [ "$i" -lt "$patience" ] || end_by_hand KILL "$name"
-      # An API server that has closed its port only waits for watches. Requests in flight get 2 s.
-      if [ "$name" = kube-apiserver ] && ! listens 2> /dev/null; then closed=$((closed + 1)); fi
-      [ "$name" != kube-apiserver ] || [ "$closed" -lt 4 ] || close_sockets "( sport = :$port )" || true
-      sleep 0.5
-    done
-  done
-}
 aside() { [ ! -f "$pods/$1.yaml" ] || mv -- "$pods/$1.yaml" "$keep/$1.yaml"; }
 flag() { sed -n "s/.*--$1=//p" "$backup/etcd.yaml"; }
 restored() {
@@ -60,7 +46,8 @@ if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
   [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }
   systemctl stop kubelet
   aside kube-apiserver; aside etcd
-  gone kube-apiserver etcd
+  for name in kube-apiserver etcd; do terminate pod "$name"; done
+  for name in kube-apiserver etcd; do await_stop pod "$name" "$short_grace_s"; done
   if [ -n "$inside" ]; then
     mkdir -p -- "$before"
     [ ! -e "$live/member" ] || [ -e "$before/member" ] || mv -- "$live/member" "$before/member"
@@ -83,7 +70,10 @@ done
 [ -n "$differ" ] || exit 0
 systemctl stop kubelet
 for name in $differ; do [ -e "$keep/$name.yaml" ] || aside "$name"; done
-gone $differ
+# The API server needs etcd to shut down, and the others need the API server.
+for name in kube-controller-manager kube-scheduler kube-apiserver etcd; do
+  case "$differ " in *" $name "*) stop_component "$name" ;; esac
+done
 for name in $differ; do
   cp -- "$backup/$name.yaml" "$pods/.$name.new"; chmod 600 "$pods/.$name.new"; sync -d -- "$pods/.$name.new"
   mv -- "$pods/.$name.new" "$pods/$name.yaml"

@@ -44,6 +44,7 @@ from orchestrator.maintenance.components.static_pods import (
 )
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.packages import steps as packages
+from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -259,4 +260,6 @@ class DowngradePackages(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: KubeletFacts, run: StepContext) -> None:
         source = packages.source_of(facts)
         remedy = f"check the available versions with `{source.versions}` on {step.node}, then resume"
-        install_and_restart(writer, step, facts, run, command=source.install(older=True), remedy=remedy)
+        install_and_restart(
+            writer, step, facts, run, command=source.install(INSTALL_AND_RESTART, older=True), remedy=remedy
+        )

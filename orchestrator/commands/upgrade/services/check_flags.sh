@@ -8,9 +8,12 @@
 # - Scheduler and kube-proxy exit after `--write-config-to`.
 # - The kubelet asks for its lock file right after the checks (`cmd/kubelet/app/server.go`, `run`).
 # - etcd looks for its data directory after the checks. It ignores variables and keys that it does not know.
-. ./cluster/facts/frame.sh; . ./cluster/facts/services_unit.sh
-component=$1 unit=$2 process=$3 installed=$4
+. ./cluster/facts/frame.sh
+. ./cluster/facts/services_unit.sh
 . ./maintenance/packages/files/receive.sh
+set -u
+component=$1 unit=$2 process=$3 installed=$4
+receive_binary "$component"
 if [ "$process" = 0 ]; then unit_words "$unit"; else process_words "$process"; fi > "$dir/words"
 value() { flags_of "$component" < "$dir/words" | sed -n "s/^$1=//p" | tail -n 1; }
 place=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${place:-/}" 2> /dev/null || cd / || exit
@@ -19,7 +22,7 @@ files=$({ property "$unit" FragmentPath; property "$unit" DropInPaths | tr ' ' '
   property "$unit" EnvironmentFiles | sed 's/ (ignore_errors=[a-z]*)$//'; echo "$config"; } | grep .)
 # `found KIND NAME TEXT` reports a setting, with the file that contains TEXT and the error message.
 found() {
-  head "$1" "$2" "$(echo "$files" | while read -r file; do
+  heading "$1" "$2" "$(echo "$files" | while read -r file; do
     if grep -v '^[[:space:]]*#' "$file" 2> /dev/null | grep -q -w -F -e "$3"; then echo "$file"; fi
   done | tail -n 1)"
   printf '%s\n' "$said" | body
@@ -72,7 +75,7 @@ reason() {
 }
 named() { printf '%s\n' "$said" | sed -n -E "$@" | sed 1q; }
 
-if ! "$new" --version > "$dir/output" 2>&1; then head other; sed 1q "$dir/output" | body; exit 0; fi
+if ! "$new" --version > "$dir/output" 2>&1; then heading other; sed 1q "$dir/output" | body; exit 0; fi
 if [ "$component" = etcd ]; then
   said=
   for name in $(if [ -n "$config" ]; then sed -n 's/^\([a-z][a-z0-9-]*\) *:.*/\1/p' "$config"
@@ -87,7 +90,7 @@ fi
 # Source: kubelet, `NewContainerManager`: it looks for swap after the point where this check stops it.
 if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(value fail-swap-on)" != false ] &&
   ! grep -r -q -s -E '^[^#]*failSwapOn"? *: *false' "${config:-/dev/null}" "$(value config-dir)"
-then head other; echo "swap is on, and failSwapOn is not false" | body; fi
+then heading other; echo "swap is on, and failSwapOn is not false" | body; fi
 seen=' '
 while :; do
   start; rc=$?
@@ -95,7 +98,7 @@ while :; do
   if [ "$rc" = 137 ]; then said="the binary did not exit within 30s"; fi
   if [ "$rc" = 0 ] || [ -z "$said" ]; then
     [ "$rc" = 0 ] || grep -q -E 'secure-port 70000|no lock file specified|/dev/null/check' "$dir/output" ||
-      { head other; echo "the binary exited with code $rc" | body; }
+      { heading other; echo "the binary exited with code $rc" | body; }
     break
   fi
   flag=$(named -e 's/.*(unknown flag: --|not defined: -)([A-Za-z0-9_.-]+).*/\2/p')
@@ -114,7 +117,7 @@ while :; do
   seen="$seen$flag$item "
   if [ -n "$flag" ]; then found flag "$flag" "-$flag"; drop_flag "$flag"
   elif [ -n "$item" ]; then found item "$item" "$item"; drop_item "$item"
-  else head other; printf '%s\n' "$said" | body; break
+  else heading other; printf '%s\n' "$said" | body; break
   fi
 done
 exit 0

@@ -1,9 +1,11 @@
 # Print what would prevent replacing these binaries, and which other versions are stored next to them.
 # $1 … the paths of binaries, or names to look for on PATH
-. ./cluster/facts/frame.sh; . ./maintenance/packages/files/places.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/files/places.sh
+set -u
 for name; do
   path=$(command -v "$name") || continue
-  head program "$name"
+  heading program "$name"
   {
     echo "path=$path"
     echo "version=$(version_of "$path")"

@@ -5,8 +5,9 @@
 #
 # A server that stops closes its port at once, and then waits for watches that never end: the API server for 60 s.
 # Requests in flight get 2 s. Source: docs/dev/decisions/0008.
-. ./maintenance/packages/files/switch.sh; . ./commands/upgrade/close_connections.sh
 # Parameters: unit program version before lasts port tools...
+. ./maintenance/packages/files/switch.sh
+. ./cluster/facts/sockets.sh
 unit=$1 program=$2 version=$3 before=$4 lasts=$5 port=$6
 shift 6
 main() { systemctl show --property=MainPID --value -- "$unit"; }
@@ -16,7 +17,7 @@ restart() {
   systemctl reset-failed -- "$unit" 2> /dev/null
   systemctl restart -- "$unit" & restarting=$!
   while [ -n "$port" ] && [ "$old" != 0 ] && [ "$(main)" = "$old" ] && kill -0 "$restarting" 2> /dev/null; do
-    if listens 2> /dev/null; then closed=0; else closed=$((closed + 1)); fi
+    if listens "$port"; then closed=0; else closed=$((closed + 1)); fi
     [ "$closed" -lt 8 ] || close_sockets "( sport = :$port )"
     sleep 0.25
   done

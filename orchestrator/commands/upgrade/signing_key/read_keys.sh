@@ -1,3 +1,6 @@
 # $1 a keyring, or a source file with keys
-. ./cluster/facts/frame.sh; . ./maintenance/packages/apt/keys.sh
-if [ -f "$1" ]; then head key; keys_in "$1" | base64 | body; fi
+. ./cluster/facts/frame.sh
+. ./maintenance/packages/apt/keys.sh
+set -u
+find_apt_sources
+if [ -f "$1" ]; then heading key; keys_in "$1" | base64 | body; fi

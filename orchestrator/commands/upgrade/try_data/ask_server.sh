@@ -13,8 +13,11 @@ paths='
 . ./commands/upgrade/try_data/paths.awk
 '
 versions='{.spec.versions[?(@.storage==true)].name} {.spec.versions[?(@.served==true)].name}'
-# The API server indents its answers for clients that are named curl.
-cat > options << END
+configure_curl() {
+  # The objects are the server's own, so the search for unknown fields would only cost time.
+  url=https://127.0.0.1:$port query='dryRun=All&fieldValidation=Ignore'
+  # The API server indents its answers for clients that are named curl.
+  cat > options << END
 silent
 http1.1
 fail-early
@@ -25,9 +28,8 @@ cacert = "$dir/certs/apiserver.crt"
 header = "Authorization: Bearer $token"
 write-out = "%{http_code}\\n"
 END
-# The objects are the server's own, so the search for unknown fields would only cost time.
-url=https://127.0.0.1:$port query='dryRun=All&fieldValidation=Ignore'
-send() { beside_server curl -q -K "$@"; }
+}
+send() { next_to_server curl -q -K "$@"; }
 ask_updates() {
   awk -v url="$url" -v query="$query" -v at="$objects" '
     { print "url = " url $1 "/" $2 "?" query "\noutput = " at "/update." NR }' "$1" |

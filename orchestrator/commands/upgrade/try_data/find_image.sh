@@ -1,7 +1,10 @@
 # $1 a version
 # Prints the image of that version's API server, the images that the host has, and the current server's manifest.
-. ./cluster/facts/frame.sh; . ./maintenance/packages/images.sh
-head wanted; wanted kubeadm "$1" 2> "$dir/said" | grep /kube-apiserver | body
-head said; tail -n 1 "$dir/said" | body
+. ./cluster/facts/frame.sh
+. ./maintenance/packages/images.sh
+set -u
+make_temp_dir
+heading wanted; wanted kubeadm "$1" 2> "$dir/said" | grep /kube-apiserver | body
+heading said; tail -n 1 "$dir/said" | body
 ask there ctr --namespace k8s.io images ls -q
 ask manifest cat /etc/kubernetes/manifests/kube-apiserver.yaml

@@ -1,7 +1,10 @@
 # Report how this host's API server starts next: the manifest of a static pod, even if it was moved away, or the
 # EncryptionConfiguration of a service.
 # Source: systemd.exec(5): a relative path is relative to WorkingDirectory, which is / by default.
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/units.sh; . ./maintenance/etcd/manifests.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/units.sh
+. ./maintenance/etcd/manifests.sh
+set -u
 manifest=$(manifest_of kube-apiserver)
 if [ -n "$manifest" ]; then
   ask manifest cat "$manifest"
@@ -14,7 +17,7 @@ path=$(unit_words "$unit" | configuration_flag)
 # If a script starts the server, only the process shows the flags.
 if [ -z "$path" ] && [ "$(basename -- "$(program_of "$unit")")" != kube-apiserver ]; then
   process=$(services kube-apiserver | sed 1q)
-  [ -n "$process" ] || { head unknown; exit 0; }
+  [ -n "$process" ] || { heading unknown; exit 0; }
   path=$(process_words "$process" | configuration_flag)
 fi
 case $path in "" | /*) ;; *) path=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//')/$path ;; esac

@@ -1,9 +1,13 @@
 # Print each key of the running etcd below the prefix $1, after the start of its value that says how it is encrypted, or
 # after `-`. Nothing else of a value leaves the host. `@@end` follows only if all keys were listed.
 # Source: etcdctl, `--write-out=fields` prints each field on a line of its own, quoted as in Go. `0` sorts after `/`.
-. ./cluster/facts/frame.sh; . ./maintenance/etcd/external_member.sh
+# Runs after: maintenance/etcd/with_member.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/etcd/etcdctl.sh
+set -u
+use_external_member
 patience=60s from=$1/ end=${1}0
-head keys
+heading keys
 while :; do
   page=$(etcdctl get --write-out=fields --limit=500 -- "$from" "$end" 2> /dev/null | LC_ALL=C awk '
     sub(/^"Key" : "/, "") { sub(/"$/, ""); key = $0 }
@@ -11,7 +15,7 @@ while :; do
     /^"More" : / { more = $3 }
     END { print more }')
   printf '%s\n' "$page" | sed '$d' | body
-  case $page in *false) head end; exit 0 ;; *true) ;; *) exit 0 ;; esac
+  case $page in *false) heading end; exit 0 ;; *true) ;; *) exit 0 ;; esac
   last=$(printf '%s\n' "$page" | sed '$d' | sed -n '$s/^[^ ]* //p')
   [ "$last" != "$from" ] || exit 0
   from=$last

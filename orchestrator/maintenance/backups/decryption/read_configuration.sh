@@ -2,10 +2,11 @@
 # Every other word becomes `hiddenN`, and only punctuation and white space stay. So no way of writing a secret in YAML
 # or JSON can reveal it, not even a comment. The salted digest shows which hosts have the same file.
 . ./cluster/facts/frame.sh
+set -u
 file=$1 salt=$2; shift 2
-[ -f "$file" ] && [ -r "$file" ] || { head missing; exit 0; }
-head digest; { echo "$salt"; cat -- "$file"; } | sha256sum | body
-head configuration
+[ -f "$file" ] && [ -r "$file" ] || { heading missing; exit 0; }
+heading digest; { echo "$salt"; cat -- "$file"; } | sha256sum | body
+heading configuration
 LC_ALL=C awk -v allowed="$*" '
   BEGIN { count = split(allowed, words, " "); for (i = 1; i <= count; i++) shown[words[i]] = words[i] }
   NR == 1 { sub(/^\357\273\277/, "") }

@@ -2,9 +2,15 @@
 # Standard input has a line `RESOURCE NAME [NAMESPACE]` for each object. Only errors are printed, and the first object
 # that cannot be read stops the script. The server need not become ready: it does not if Secrets are unreadable.
 # The file on disk counts, not the one that the running server loaded, because the next server reads it.
-. ./maintenance/backups/drill/serve_etcd.sh
-cp -- "$1" encryption.yaml || exit 0
+# Parameters: arguments...
+# Runs after: maintenance/etcd/with_member.sh
+# Runs after: maintenance/backups/drill/with_snapshot.sh
+# Runs after: maintenance/backups/drill/with_etcd.sh
+. ./maintenance/backups/drill/copy.sh
 . ./maintenance/backups/drill/api_server.sh
+set -u
+cp -- "$1" encryption.yaml || exit 0
+prepare_server
 cat > input
 etcd_prefix=$(setting etcd-prefix)
 start_server ${etcd_prefix:+"--etcd-prefix=$etcd_prefix"}
@@ -17,9 +23,9 @@ while read -r resource object namespace; do
     ! grep -q -e 'conversion webhook' -e "(NotFound): .*\"$object\" not found" said || break
     # A KMS plugin may need a moment after the server's start.
     ! grep -q '^Error from server (InternalError)' said || failures=$((failures + 1))
-    if [ "$failures" -ge 8 ]; then head unreadable "$resource" "$object"; tail -n 1 said | body; exit 0; fi
-    if [ "$(date +%s)" -ge "$deadline" ] || ! kill -0 "$server" 2> /dev/null; then head failed server; exit 0; fi
+    if [ "$failures" -ge 8 ]; then heading unreadable "$resource" "$object"; tail -n 1 said | body; exit 0; fi
+    if [ "$(date +%s)" -ge "$deadline" ] || ! kill -0 "$server" 2> /dev/null; then heading failed server; exit 0; fi
     sleep 0.5
   done
 done < input
-head end
+heading end

@@ -1,5 +1,6 @@
-# `start_server FLAG…` starts `$program` as an API server on this etcd, without the admission plugins in `$off`. The
-# binary comes from the host's own API server, or from its image if that is not running, with the flags that determine
+# After `prepare_server`, `start_server FLAG…` starts `$program` as an API server on the temporary etcd, without the
+# admission plugins in `$off`. The server exits with the script.
+# The binary comes from the host's own API server, or from its image if that is not running, with the flags that determine
 # which objects it can read and accept. `k` is kubectl for this server. Its token is new, and never on a command line.
 # The server can reach only its etcd, through a socket in the directory, and KMS plugins. If the script runs as root,
 # the server is in a network namespace with only loopback. Requests to the cluster, such as webhooks and aggregated
@@ -8,38 +9,48 @@
 # webhooks. unshare(1), nsenter(1), proc(5).
 # Source: the flags of kube-apiserver 1.35 to 1.37. Without a watch cache, the server reads only what is requested. It
 # generates its own certificate. RBAC is off, because the only user may read everything.
-. ./maintenance/backups/drill/serve_etcd.sh
-serving=; : > flags
-if [ -z "$programs" ]; then
-  serving=$({ services kube-apiserver; pids_of kube-apiserver; } | tail -n 1)
-  # The process may exit at this very moment.
-  if ! { [ -n "$serving" ] && cp "/proc/$serving/root$(readlink "/proc/$serving/exe")" kube-apiserver &&
-    tr '\0' '\n' < "/proc/$serving/cmdline" > flags && [ -s flags ]; } 2> /dev/null; then serving=; fi
-fi
-if [ -n "$serving" ]; then
-  program=$dir/kube-apiserver
-elif [ -s manifest ]; then
-  mount_of kube-apiserver; program=$mount/usr/local/bin/kube-apiserver
-  sed -n 's/^ *- "\{0,1\}\(--[^"]*\)"\{0,1\}$/\1/p' manifest > flags
-else
-  program=$(place_of kube-apiserver)
-  # The binary of a stopped service.
-  [ -n "$programs" ] || server_words > flags
-  [ ! -s flags ] || program=$(sed 1q flags)
-fi
-[ -x "$program" ] || { head missing kube-apiserver; exit 0; }
-kubectl=$(place_of kubectl) || { head missing kubectl; exit 0; }
+. ./maintenance/backups/drill/copy.sh
+. ./at_exit.sh
+. ./cluster/facts/processes.sh
+. ./cluster/facts/sockets.sh
+. ./maintenance/etcd/mount_image.sh
+server='' off=''
 setting() { value_of "$1" < flags; }
-# Use the running server's keys, or else the host file that its manifest refers to.
-keys=$(setting encryption-provider-config)
-if [ ! -f encryption.yaml ] && [ -n "$keys" ]; then
-  if [ -z "$serving" ] || ! cp "/proc/$serving/root$keys" encryption.yaml 2> /dev/null; then
-    [ ! -s keys-at ] || keys=$(cat keys-at)
-    cp "$keys" encryption.yaml 2> said || { head failed keys; body < said; exit 0; }
+find_server_binary() {
+  serving=; : > flags
+  if [ -z "$programs" ]; then
+    serving=$({ services kube-apiserver; pids_of kube-apiserver; } | tail -n 1)
+    # The process may exit at this very moment.
+    if ! { [ -n "$serving" ] && cp "/proc/$serving/root$(readlink "/proc/$serving/exe")" kube-apiserver &&
+      tr '\0' '\n' < "/proc/$serving/cmdline" > flags && [ -s flags ]; } 2> /dev/null; then serving=; fi
   fi
-fi
-if [ -f encryption.yaml ] && [ -f sockets ]; then sed -i -f sockets encryption.yaml; fi
-cat > egress.yaml << END
+  if [ -n "$serving" ]; then
+    program=$dir/kube-apiserver
+  elif [ -s manifest ]; then
+    mount_of kube-apiserver; program=$mount/usr/local/bin/kube-apiserver
+    sed -n 's/^ *- "\{0,1\}\(--[^"]*\)"\{0,1\}$/\1/p' manifest > flags
+  else
+    program=$(place_of kube-apiserver)
+    # The binary of a stopped service.
+    [ -n "$programs" ] || printf '%s' "$server_words" > flags
+    [ ! -s flags ] || program=$(sed 1q flags)
+  fi
+  [ -x "$program" ] || { heading missing kube-apiserver; exit 0; }
+  kubectl=$(place_of kubectl) || { heading missing kubectl; exit 0; }
+}
+find_keys() {
+  # Use the running server's keys, or else the host file that its manifest refers to.
+  keys=$(setting encryption-provider-config)
+  if [ ! -f encryption.yaml ] && [ -n "$keys" ]; then
+    if [ -z "$serving" ] || ! cp "/proc/$serving/root$keys" encryption.yaml 2> /dev/null; then
+      [ ! -s keys-at ] || keys=$(cat keys-at)
+      cp "$keys" encryption.yaml 2> said || { heading failed keys; body < said; exit 0; }
+    fi
+  fi
+  if [ -f encryption.yaml ] && [ -f sockets ]; then sed -i -f sockets encryption.yaml; fi
+}
+configure_server() {
+  cat > egress.yaml << END
 apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
 egressSelections:
@@ -48,15 +59,15 @@ egressSelections:
 - name: controlplane
   connection: *nowhere
 END
-wall=
-if [ "$(id -u)" = 0 ] && command -v ip > /dev/null && unshare --net true 2> /dev/null; then wall="unshare --net"; fi
-port=
-until [ -n "$port" ] && ! grep -qi ":$(printf %04x "$port") [0-9A-F]*:0000 0A" /proc/net/tcp; do
-  port=$((20000 + $(od -An -N2 -tu2 /dev/urandom) % 12000))
-done
-token=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
-echo "$token,orchestrator,orchestrator,system:masters" > tokens.csv
-cat > kubeconfig << END
+  wall=
+  if [ "$(id -u)" = 0 ] && command -v ip > /dev/null && unshare --net true 2> /dev/null; then wall="unshare --net"; fi
+  port=
+  until [ -n "$port" ] && ! listens "$port"; do
+    port=$((20000 + $(od -An -N2 -tu2 /dev/urandom) % 12000))
+  done
+  token=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
+  echo "$token,orchestrator,orchestrator,system:masters" > tokens.csv
+  cat > kubeconfig << END
 apiVersion: v1
 kind: Config
 clusters: [{name: s, cluster: {server: "https://127.0.0.1:$port", certificate-authority: $dir/certs/apiserver.crt}}]
@@ -64,7 +75,14 @@ users: [{name: s, user: {token: "$token"}}]
 contexts: [{name: s, context: {cluster: s, user: s}}]
 current-context: s
 END
-off=
+}
+prepare_server() {
+  at_exit stop_server
+  find_server_binary
+  find_keys
+  configure_server
+}
+stop_server() { kill_server "$server"; unmount_images; }
 serve() {
   for name in service-cluster-ip-range runtime-config feature-gates; do
     # Feature gates and APIs accumulate if their flag is repeated.
@@ -84,10 +102,9 @@ serve() {
 start_server() {
   serve "$@" > server.log 2>&1 < /dev/null &
   server=$!
-  started="$started $server"
 }
-beside_server() {
+next_to_server() {
   inside=; [ -z "$wall" ] || inside="nsenter --net=/proc/$server/ns/net"
   HOME=$dir nice -n 19 $inside "$@"
 }
-k() { beside_server "$kubectl" --kubeconfig="$dir/kubeconfig" --cache-dir="$dir/cache" "$@"; }
+k() { next_to_server "$kubectl" --kubeconfig="$dir/kubeconfig" --cache-dir="$dir/cache" "$@"; }

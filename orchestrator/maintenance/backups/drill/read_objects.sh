@@ -1,5 +1,13 @@
-. ./maintenance/backups/drill/count_keys.sh; . ./maintenance/backups/drill/serve_api.sh
-head served; body < kinds
+# Parameters: arguments...
+# Runs after: maintenance/etcd/with_member.sh
+# Runs after: maintenance/backups/drill/with_snapshot.sh
+# Runs after: maintenance/backups/drill/with_etcd.sh
+. ./maintenance/backups/drill/keys.sh
+. ./maintenance/backups/drill/serve_api.sh
+set -u
+count_keys "$@"
+serve_api
+heading served; body < kinds
 page() { k --request-timeout=300s get --raw "$1" > page 2> said; }
 told() {
   { LC_ALL=C sed -n '1s/^{"kind":"[^"]*","apiVersion":"[^"]*","metadata":{\([^{}]*\)}.*/\1/p' page
@@ -21,9 +29,9 @@ awk '{ v = g = $(NF - 2); if (!sub("/.*", "", g)) g = ""
 while read -r name path; do
   grep -qxF -e "kind $name" input || continue
   if all_of "$path" || { as=$(stored); [ -n "$as" ] && all_of "/apis/$as/${name%%.*}"; }; then
-    head read "$name" "$number"
+    heading read "$name" "$number"
   else
-    head unread "$name"; tail -n 2 said | body
+    heading unread "$name"; tail -n 2 said | body
   fi
 done < paths
-head listed; clock | body
+heading listed; clock | body

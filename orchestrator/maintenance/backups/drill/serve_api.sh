@@ -1,35 +1,38 @@
-# Starts the API server of `api_server.sh`, without webhooks and policies, and waits until it serves all kinds.
+# `serve_api` starts the API server of `api_server.sh`, without webhooks and policies, and waits until it serves all kinds.
 . ./maintenance/backups/drill/api_server.sh
-cat > input
-sed -n 's/^definition //p' input > definitions
-head server-began; clock | body
-"$program" --help > help 2>&1
-for plugin in MutatingAdmissionWebhook ValidatingAdmissionWebhook MutatingAdmissionPolicy ValidatingAdmissionPolicy; do
-  ! grep -q "$plugin" help || off=$off,$plugin
-done
-start_server
-# Do not wait for its caches or KMS plugins. If Secrets cannot be decrypted, their cache never fills, but everything
-# else can still be read. A request for Secrets then returns the error.
-# Source: k8s.io/apiserver 1.37, `server/options/encryptionconfig`: KMS v2 plugins share one check; v1 has one each.
-unasked='exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0&exclude=kms-provider-1'
-n=0
-until k --request-timeout=5s get --raw "/readyz?$unasked" > said 2>&1; do
-  n=$((n + 1))
-  if [ "$n" -ge 480 ] || ! kill -0 "$server" 2> /dev/null; then
-    head failed server; { grep -E '^[EF][0-9]|^[Ee]rror' server.log || cat said; } | tail -n 5 | body; exit 0
-  fi
-  sleep 0.25
-done
-# Custom resources are served some time after it is ready; never if their CRD is not established.
-n=0
-until k api-resources --verbs=list --no-headers 2> /dev/null | sed -e 's/  */ /g' > kinds &&
-  [ -z "$(awk 'FNR == NR { g = $(NF - 2); sub("/.*", "", g); s[$1 "." g]; next } !($1 in s)' kinds definitions)" ]; do
-  n=$((n + 1)); [ "$n" -lt 60 ] || break
-  sleep 0.5
-done
 # Converting a custom resource from its stored version to the requested one may need a webhook. No webhook is reachable
 # here, so the request is repeated with the stored version, which the error contains.
 # Source: k8s.io/apiextensions-apiserver 1.36.
 STORED_AS='conversion webhook for \([^ ,/]*\)/\([^ ,/]*\), Kind=\([A-Za-z0-9]*\) failed'
-head ready; clock | body
-ask kubernetes k get --raw /version
+serve_api() {
+  prepare_server
+  cat > input
+  sed -n 's/^definition //p' input > definitions
+  heading server-began; clock | body
+  "$program" --help > help 2>&1
+  for plugin in MutatingAdmissionWebhook ValidatingAdmissionWebhook MutatingAdmissionPolicy ValidatingAdmissionPolicy; do
+    ! grep -q "$plugin" help || off=$off,$plugin
+  done
+  start_server
+  # Do not wait for its caches or KMS plugins. If Secrets cannot be decrypted, their cache never fills, but everything
+  # else can still be read. A request for Secrets then returns the error.
+  # Source: k8s.io/apiserver 1.37, `server/options/encryptionconfig`: KMS v2 plugins share one check; v1 has one each.
+  unasked='exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0&exclude=kms-provider-1'
+  n=0
+  until k --request-timeout=5s get --raw "/readyz?$unasked" > said 2>&1; do
+    n=$((n + 1))
+    if [ "$n" -ge 480 ] || ! kill -0 "$server" 2> /dev/null; then
+      heading failed server; { grep -E '^[EF][0-9]|^[Ee]rror' server.log || cat said; } | tail -n 5 | body; exit 0
+    fi
+    sleep 0.25
+  done
+  # Custom resources are served some time after it is ready; never if their CRD is not established.
+  n=0
+  until k api-resources --verbs=list --no-headers 2> /dev/null | sed -e 's/  */ /g' > kinds &&
+    [ -z "$(awk 'FNR == NR { g = $(NF - 2); sub("/.*", "", g); s[$1 "." g]; next } !($1 in s)' kinds definitions)" ]; do
+    n=$((n + 1)); [ "$n" -lt 60 ] || break
+    sleep 0.5
+  done
+  heading ready; clock | body
+  ask kubernetes k get --raw /version
+}

@@ -76,7 +76,7 @@ def run_on_temporary_server(
     words: Sequence[str],
     lines: Sequence[str] | None = None,
 ) -> str:
-    """Run a script that needs serve_etcd.sh, and return its output: sections, the first about etcd's start.
+    """Run a script that runs after with_etcd.sh, and return its output: sections, the first about etcd's start.
 
     A script that needs serve_api.sh has `lines` as the file `input`: it waits for the CustomResourceDefinitions in
     lines that begin with `definition`. The output may then contain Secrets.
@@ -89,7 +89,7 @@ def run_on_temporary_server(
     programs, trailer = ":".join(map(str, location.programs)), "yes" if copy.trailer else "no"
     memory, room = str(4 * size + (512 << 20)), str(2 * size + (1 << 30))
     argv = invocation(
-        job, directory=directory, programs=programs, trailer=trailer, memory=memory, room=room, rest=words
+        job, directory=directory, programs=programs, trailer=trailer, memory=memory, room=room, arguments=words
     )
     stdin = "".join(f"{line}\n" for line in lines or ()).encode()
     make_directory = invocation(_MAKE_DIRECTORY, parent=parent, directory=directory)

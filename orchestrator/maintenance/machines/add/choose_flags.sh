@@ -4,6 +4,7 @@
 # Source: kubelet 1.37, `NodeAddress`: the node's address is that of its hostname, or else that of the default route. On
 # machines with several networks, as Vagrant makes them, the other nodes may not reach that one.
 . ./cluster/facts/frame.sh
+set -u
 local_address() { [ -n "$1" ] && ip -o address show | grep -q -F " $1/" && case $1 in 127.* | ::1) false ;; esac; }
 source_for() { ip -o route get "$1" 2> /dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p'; }
 found='' named4='' named6=''
@@ -21,15 +22,15 @@ counterpart() {
 }
 # Source: "Dual-stack support with kubeadm": a kubelet reports both families only if `--node-ip` lists them.
 if [ -n "${4:-}" ] && primary=$(counterpart "$3") && secondary=$(counterpart "$4"); then
-  head flag node-ip "$primary,$secondary"
+  heading flag node-ip "$primary,$secondary"
 elif [ -z "$found" ]; then
   server=$(getent ahosts "$1" | awk 'NR == 1 { print $1 }')
   address=$(source_for "$server")
   device=$(ip -4 route show default | sed -n '1s/.* dev \([^ ]*\).*/\1/p')
   [ -z "$device" ] || found=$(ip -o -4 address show dev "$device" scope global | sed -n '1s/.* inet \([^/]*\).*/\1/p')
-  [ -z "$address" ] || [ "$found" = "$address" ] || head flag node-ip "$address"
+  [ -z "$address" ] || [ "$found" = "$address" ] || heading flag node-ip "$address"
 fi
 # Source: kubeadm writes systemd-resolved's file into the settings of all kubelets if the first control plane has it. No
 # pod starts where the file is missing.
-[ -z "$2" ] || [ -e "$2" ] || head flag resolv-conf /etc/resolv.conf
-head end
+[ -z "$2" ] || [ -e "$2" ] || heading flag resolv-conf /etc/resolv.conf
+heading end

@@ -1,5 +1,11 @@
 # Check that the host is unused, and mark it.
-. ./maintenance/machines/add/machine.sh; . ./maintenance/system/os_family.sh; . ./maintenance/components/occupied.sh
+# Parameters: plan
+. ./maintenance/machines/add/machine.sh
+. ./maintenance/system/os_family.sh
+. ./maintenance/components/occupied.sh
+set -eu; umask 022
+use_addition "$1"; shift
+family=$(os_family)
 if [ ! -e "$added/own" ]; then
   found=$(occupied "$data" $more_ports | tr '\n' ' ')
   [ -z "$found" ] || { echo "the host is in use: found $found" >&2; exit 6; }

@@ -1,9 +1,15 @@
 # $1 the minor version; $2 `files` if the new node gets no packages of Kubernetes
 # Print a tar archive with what a new node has to have like the others: the settings of the container runtime, the
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
-. ./at_exit.sh; . ./maintenance/packages/minors.sh; . ./maintenance/machines/add/package_of.sh; . ./cluster/facts/layout.sh
-. ./maintenance/packages/containerd.sh
 # Parameters: minor source?
+. ./at_exit.sh
+. ./cluster/facts/minors.sh
+. ./maintenance/machines/add/package_of.sh
+. ./cluster/facts/layout.sh
+. ./maintenance/packages/containerd.sh
+. ./maintenance/machines/add/apt/collect.sh
+. ./maintenance/machines/add/dnf/collect.sh
+family=$(os_family)
 command -v tar > /dev/null || { echo "this host has no tar: install it, then resume" >&2; exit 1; }
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
@@ -13,12 +19,8 @@ runtime=$(package_of "$(command -v containerd)")
 echo "$runtime" > "$dir/runtime"
 (. /etc/os-release; echo "$ID $(dpkg --print-architecture 2> /dev/null) ${VERSION_CODENAME:-}") > "$dir/system"
 case $family in
-  apt)
-. ./maintenance/machines/add/apt/collect.sh
-    ;;
-  dnf)
-. ./maintenance/machines/add/dnf/collect.sh
-    ;;
+  apt) collect_apt_sources "$1" ;;
+  dnf) collect_repositories "$1" ;;
 esac
 # Source: systemd.unit(5): drop-ins of the service have its proxy. update-ca-certificates(8): the site's own CAs,
 # such as that of its registry.
@@ -34,9 +36,9 @@ copy files /etc/systemd/system/containerd.service.d
 # For a containerd that cannot read these settings: what matters of them, in the format that all versions since 1.3
 # read. Source: containerd, `docs/cri/config.md` and `version/version.go`; Kubernetes' documentation, "Container
 # Runtimes".
-setting() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
+dumped() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
 containerd_dump > "$dir/dump"
-image=$(setting 'sandbox|sandbox_image') registries=$(setting config_path) plugins=$(setting 'bin_dirs?') driver=true
+image=$(dumped 'sandbox|sandbox_image') registries=$(dumped config_path) plugins=$(dumped 'bin_dirs?') driver=true
 ! grep -q -s '^cgroupDriver: *cgroupfs' "$kubelet_config" || driver=false
 cri='plugins."io.containerd.grpc.v1.cri"'
 cat > "$dir/plain.toml" << END

@@ -1,7 +1,8 @@
 # $1 the token's id; $2 the name of the node that an earlier attempt may have left, or nothing; its secret on stdin
 # Source: Kubernetes' documentation, "Authenticating with Bootstrap Tokens": a token is a Secret with an expiration.
-. ./cluster/facts/own_api.sh
 # Parameters: token_id delete_node
+# Runs after: cluster/facts/with_own_api.sh
+. ./cluster/facts/own_api.sh
 read -r secret
 [ -z "$2" ] || own_api delete node "$2" --ignore-not-found
 own_api -n kube-system delete secret "bootstrap-token-$1" --ignore-not-found

@@ -1,7 +1,12 @@
 # $1 the plan's name
-plan=$1
-. ./maintenance/machines/add/places.sh; . ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./maintenance/components/occupied.sh
+. ./maintenance/machines/add/places.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/processes.sh
+. ./maintenance/components/occupied.sh
 . ./maintenance/system/os_family.sh
+set -u
+family=$(os_family)
+use_addition "$1"
 # The first boot of a new machine sets its name and installs packages while SSH already responds.
 timeout 20 systemctl is-system-running --wait > /dev/null 2>&1
 ask boot systemctl is-system-running
@@ -26,12 +31,12 @@ zones() {
   done
 }
 if [ ! -e "$added/own" ] && systemctl is-active --quiet firewalld; then ask firewalld zones; fi
-[ ! -e /sys/class/net/cni0 ] || head bridge
+[ ! -e /sys/class/net/cni0 ] || heading bridge
 ask authority sh -c 'sed -n "s/^ *certificate-authority-data: *//p" /etc/kubernetes/kubelet.conf | base64 -d'
-head others
+heading others
 for other in "$state"/*/added/own; do
   [ ! -e "$other" ] || [ "$other" = "$added/own" ] || echo "$other" | cut -d / -f 5
 done | body
-for mark in own prepared joining joined; do [ ! -e "$added/$mark" ] || head "$mark"; done
-if [ ! -e "$added/own" ]; then occupied "$data" $more_ports | while read -r file; do head occupied "$file"; done; fi
-head end
+for mark in own prepared joining joined; do [ ! -e "$added/$mark" ] || heading "$mark"; done
+if [ ! -e "$added/own" ]; then occupied "$data" $more_ports | while read -r file; do heading occupied "$file"; done; fi
+heading end

@@ -1,6 +1,11 @@
 # Join the cluster, with the files in the secrets directory. Leftovers of an earlier attempt are removed first.
-. ./at_exit.sh; . ./maintenance/machines/add/machine.sh; . ./maintenance/packages/files/switch.sh
-own "$added"
+# Parameters: plan
+. ./at_exit.sh
+. ./maintenance/machines/add/machine.sh
+. ./maintenance/packages/files/switch.sh
+set -eu; umask 022
+use_addition "$1"; shift
+require_own "$added"
 at_exit 'rm -rf -- "$secrets"'
 [ -e "$secrets/join.yaml" ] || { echo "kubeadm's join configuration is gone; resume the run" >&2; exit 6; }
 if [ -e "$added/release" ]; then

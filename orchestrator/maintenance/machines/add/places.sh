@@ -1,7 +1,11 @@
-# The paths of a plan that adds this host to a cluster, for the plan `$plan`. Each change to the host is first written to
-# `$added`. That is how `resume` recognizes its own work, and how `undo` cleans the host.
+# The paths of a plan that adds this host to a cluster, which `use_addition PLAN` sets. Each change to the host is
+# first written to `$added`. That is how `resume` recognizes its own work, and how `undo` cleans the host.
 . ./cluster/facts/places.sh
-data=/var/lib/etcd added=$state/$plan/added secrets=/run/orchestrator-$plan
+data=/var/lib/etcd
+use_addition() {
+  use_plan "$1"
+  added=$state/$plan/added cluster=$state/$plan/added/cluster secrets=/run/orchestrator-$plan
+}
 # Of another distribution of Kubernetes, such as k3s. Source: Kubernetes, "Ports and Protocols".
 more_ports="10250 10257 10259"
 # A plain `sync` would also wait for network file systems. `sync_notes` writes `$added` to the disk, and `sync_host` also

@@ -1,93 +1,17 @@
-# $1 the Kubernetes version, in the package manager's syntax; empty if binaries follow. $2 the version of those binaries
+# Configure and start the container runtime, after the scripts below have prepared the host and installed packages.
+# `version` is in the package manager's syntax, or empty if binaries follow. `release` is the version of those binaries.
 # Source: Kubernetes' documentation, "Container Runtimes" and "Installing kubeadm".
-. ./maintenance/machines/add/machine.sh; . ./maintenance/system/os_family.sh; . ./at_exit.sh; . ./maintenance/packages/minors.sh; . ./maintenance/packages/patient.sh; . ./maintenance/machines/add/dnf/note.sh
-# Parameters: version release?
-own "$added"
-version=$1 release=${2:-} cluster=$added/cluster
-rm -rf -- "$cluster"; mkdir -m 700 -- "$cluster"
-# Small installations of RHEL have no tar.
-command -v tar > /dev/null || noted patient dnf install -y tar
-tar --extract --file="$added/cluster.tar" --directory="$cluster"
-put() { save "$2"; mkdir -p -- "${2%/*}"; cp -a -- "$1" "$2.orchestrator"; mv -f -- "$2.orchestrator" "$2"; relabel "$2"; }
-put_all() { (cd "$1" && find . -type f) | while read -r file; do put "$1/$file" "${file#.}"; done; }
-
-# The first boot of a new machine installs packages, and sets its name and network, while SSH already responds.
-# Source: systemctl(1), `is-system-running --wait`; cloud-init ends with a unit of the boot.
-timeout 300 systemctl is-system-running --wait > /dev/null 2>&1 || true
-
-# Kernel modules may be built in, and a container has those of its machine.
-printf '%s\n' overlay br_netfilter > "$cluster/modules"
-put "$cluster/modules" /etc/modules-load.d/kubernetes.conf
-modprobe -a overlay br_netfilter 2> /dev/null || true
-if grep -q bridge "$cluster/kernel" && [ ! -e /proc/sys/net/bridge ]; then
-  # Source: k3s-io/k3s-ansible#419 and #536: cloud images of RHEL 10 lack the package, and without a version dnf installs
-  # it for the newest kernel. If an update has removed the running kernel's modules, only a reboot helps.
-  remedy="if the kernel was updated, reboot"
-  if [ "$family" = dnf ] && rpm -q --quiet "kernel-core-$(uname -r)" && ! rpm -q --quiet "kernel-modules-extra-$(uname -r)"; then
-    remedy="dnf install kernel-modules-extra-$(uname -r)"
-  fi
-  echo "the kernel cannot load br_netfilter: $remedy; then resume" >&2; exit 6
-fi
-grep -qw overlay /proc/filesystems || { echo "the kernel has no overlay file system: modprobe overlay" >&2; exit 6; }
-# Source: sysctl.d(5): the last file by name counts, and `99-sysctl.conf` is /etc/sysctl.conf. systemd-sysctl sets what
-# the next boot will set.
-sed 's/$/ = 1/' "$cluster/kernel" > "$cluster/sysctl"
-put "$cluster/sysctl" /etc/sysctl.d/99-zz-kubernetes.conf
-for key in $(cat "$cluster/kernel"); do
-  [ -e "/proc/sys/$key" ] || continue
-  grep -q "^$key " "$added/settings" || { echo "$key $(cat "/proc/sys/$key")" >> "$added/settings"; sync_notes; }
-  echo 1 > "/proc/sys/$key"
-  /lib/systemd/systemd-sysctl --prefix="$key" || true
-  [ "$(cat "/proc/sys/$key")" = 1 ] || {
-    name=$(echo "$key" | tr / .)
-    echo "$name would not be 1 after a reboot: see \`grep -r $name /etc/sysctl.d /run/sysctl.d\`" >&2; exit 6
-  }
-done
-
-# Source: "Installing kubeadm", "Swap configuration": the kubelet does not start with swap unless its settings allow it.
-# systemd.special(7), swap.target: at each boot it starts the swap of /etc/fstab, and systemd-gpt-auto-generator(8) finds
-# partitions that are in no file. zram-tools and dphys-swapfile have services of their own. systemd.unit(5): an empty file
-# masks a unit. A link to /dev/null does so, too, but whoever copies a file back onto it changes /dev/null.
-if [ ! -e "$cluster/swap" ]; then
-  : > "$cluster/empty"
-  [ -e "$added/swaps" ] || { tail -n +2 /proc/swaps | cut -d ' ' -f 1 > "$added/swaps"; sync_notes; }
-  for unit in swap.target $(systemctl list-unit-files --no-legend --state=enabled '*swap*.service' '*zram*.service' |
-    cut -d ' ' -f 1); do
-    put "$cluster/empty" "/etc/systemd/system/$unit"
-  done
-  swapoff -a
-fi
-
-# Source: "Installing kubeadm" asks for the permissive mode, as most network plugins have no policy for SELinux. Clusters
-# that enforce it have dealt with that.
-if [ "$(getenforce 2> /dev/null)" = Enforcing ] && ! grep -q -s Enforcing "$cluster/selinux"; then
-  save /etc/selinux/config
-  sed -i --follow-symlinks 's/^SELINUX=.*/SELINUX=permissive/' /etc/selinux/config
-  : > "$added/enforcing"; sync_notes
-  setenforce 0
-fi
-
-# All but the main settings of the runtime: those wait until its version is known, and then dpkg has nothing to ask.
-# A run of an earlier release has them among the other files.
-mv -- "$cluster/files/etc/containerd/config.toml" "$cluster/config.toml" 2> /dev/null || true
-save /etc/containerd/config.toml
-put_all "$cluster/files"
-! grep -q -E '/ca-(certificates|trust)/' "$added/files" || trust_cas
-
-# In subshells, which hold the packages again when they exit.
-if [ -n "$version" ] || ! command -v containerd > /dev/null || ! command -v iptables > /dev/null; then
-  case $family in
-    apt) (
-. ./maintenance/machines/add/apt/install.sh
-    ) ;;
-    dnf) (
-. ./maintenance/machines/add/dnf/install.sh
-    ) ;;
-  esac
-fi
-if [ -z "$version" ]; then
+# Parameters: plan version release?
+# Runs after: maintenance/machines/add/prepare_host.sh
+# Runs after: maintenance/machines/add/apt/install.sh
+# Runs after: maintenance/machines/add/dnf/install.sh
+. ./maintenance/machines/add/machine.sh
 . ./maintenance/machines/add/files/prepare.sh
-fi
+. ./maintenance/machines/add/use_containerd_config.sh
+set -eu; umask 022
+use_addition "$1"; shift
+version=$1 release=${2:-}
+if [ -z "$version" ]; then prepare_for_binaries "$release"; fi
 # A containerd that is older than the settings ignores them (1.6), or does not start with them. A package may bring
 # settings that switch CRI off, so a file is always written.
 # Source: containerd, `docs/ops.md`; Kubernetes' documentation, "Container Runtimes"; seen with 1.6.20 and 1.7.24.
@@ -100,7 +24,7 @@ readable() {
 put "$cluster/config.toml" /etc/containerd/config.toml
 mkdir -p "$pods"
 systemctl daemon-reload
-. ./maintenance/machines/add/use_containerd_config.sh
+use_containerd_config
 systemctl enable --quiet containerd kubelet
 systemctl restart containerd
 n=0

@@ -1,4 +1,5 @@
 # $1 … its arguments
-. ./cluster/facts/own_api.sh
 # Parameters: arguments...
+# Runs after: cluster/facts/with_own_api.sh
+. ./cluster/facts/own_api.sh
 own_api "$@"

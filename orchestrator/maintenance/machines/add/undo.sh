@@ -1,5 +1,13 @@
 # Return the host to its previous state. The mark is removed last, so that a killed script starts over.
-. ./maintenance/machines/add/machine.sh; . ./maintenance/system/os_family.sh; . ./maintenance/packages/patient.sh
+# Parameters: plan
+. ./maintenance/machines/add/machine.sh
+. ./maintenance/system/os_family.sh
+. ./cluster/facts/patient.sh
+. ./maintenance/machines/add/apt/uninstall.sh
+. ./maintenance/machines/add/dnf/uninstall.sh
+set -eu; umask 022
+use_addition "$1"; shift
+family=$(os_family)
 [ -e "$added/own" ] || exit 0
 systemctl stop "orchestrator-$plan-*.service" 2> /dev/null || true
 systemctl stop kubelet 2> /dev/null || true
@@ -12,12 +20,8 @@ if [ -e "$added/joining" ] && command -v kubeadm > /dev/null; then
 fi
 [ ! -e "$added/release" ] || systemctl disable --quiet kubelet 2> /dev/null || true
 case $family in
-  apt)
-. ./maintenance/machines/add/apt/uninstall.sh
-    ;;
-  dnf)
-. ./maintenance/machines/add/dnf/uninstall.sh
-    ;;
+  apt) uninstall_with_apt ;;
+  dnf) uninstall_with_dnf ;;
 esac
 if [ -e "$added/release" ]; then
   for file in $(grep -E '/bin/kube(adm|let|ctl)$' "$added/files"); do

@@ -1,3 +1,4 @@
 . ./cluster/facts/frame.sh
+set -u
 ask server sed -n 's/^ *server: *//p' /etc/kubernetes/kubelet.conf
-head end
+heading end

@@ -1,14 +1,17 @@
 # Source: kubeadm 1.37, `resetConfigDir`: the files that `kubeadm reset` deletes. Of certificates, those in its default
 # directory, also if that is a link as on Kubespray: another directory may contain files of others.
-. ./cluster/facts/frame.sh; . ./cluster/facts/processes.sh; . ./cluster/facts/layout.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/processes.sh
+. ./cluster/facts/layout.sh
+set -u
 set -- kubelet bootstrap-kubelet admin super-admin controller-manager scheduler
 for name in "$@"; do
-  [ ! -e "/etc/kubernetes/$name.conf" ] || head left "/etc/kubernetes/$name.conf"
+  [ ! -e "/etc/kubernetes/$name.conf" ] || heading left "/etc/kubernetes/$name.conf"
 done
 for file in /etc/kubernetes/manifests/* /etc/kubernetes/pki/* /etc/cni/net.d/*; do
-  [ ! -e "$file" ] || head left "$file"
+  [ ! -e "$file" ] || heading left "$file"
 done
-for name in kube-apiserver kube-controller-manager kube-scheduler etcd; do ! runs "$name" || head left "$name"; done
-systemctl is-active --quiet kubelet || head halted
-command -v kubeadm > /dev/null || head lacks kubeadm
-head end
+for name in kube-apiserver kube-controller-manager kube-scheduler etcd; do ! runs "$name" || heading left "$name"; done
+systemctl is-active --quiet kubelet || heading halted
+command -v kubeadm > /dev/null || heading lacks kubeadm
+heading end

@@ -1,2 +1,3 @@
-. ./maintenance/components/stop_api_server.sh
-stop_api_server
+. ./maintenance/components/stop.sh
+systemctl stop kubelet
+stop_component kube-apiserver

@@ -1,10 +1,10 @@
 # The keys that apt verifies the Kubernetes repository with. `keys_in FILE` prints a keyring, or the keys within the
 # stanzas of Kubernetes if it is a source file.
 # Source: sources.list(5), Signed-By: files and fingerprints, separated by commas or spaces; in a stanza also a key.
-. ./maintenance/packages/apt/sources.sh
+. ./cluster/facts/apt/sources.sh
 keys_in() {
   case $1 in
-    *.sources) in_sources only "" "$1" | sed -n '/BEGIN PGP PUBLIC KEY/,/END PGP PUBLIC KEY/p' ;;
+    *.sources) in_apt_sources only "" "$1" | sed -n '/BEGIN PGP PUBLIC KEY/,/END PGP PUBLIC KEY/p' ;;
     *) cat -- "$1" ;;
   esac
 }
@@ -12,7 +12,7 @@ keys_in() {
 key_files() {
   own=$(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p')
   [ -n "$own" ] || return 0
-  in_sources only "" $own | awk '
+  in_apt_sources only "" $own | awk '
     /^#/ { next }
     /^[^ \t]/ { on = tolower($0) ~ /^signed-by:/; if (on) sub(/^[^:]*:/, "") }
     on { print; next }

@@ -1,19 +1,23 @@
 # $1 the minor version, such as 1.37; $2 a key for `with_key`, if any
-. ./maintenance/packages/apt/sandbox.sh; . ./cluster/facts/frame.sh; . ./maintenance/packages/apt/keys.sh
+. ./maintenance/packages/apt/sandbox.sh
+. ./cluster/facts/frame.sh
+. ./maintenance/packages/apt/keys.sh
+set -u
+make_sandbox "$1"
 with_key "${2:-}"
 sandboxed apt-get update > "$dir/said" 2>&1; rc=$?
-head update "$rc"; body < "$dir/said"
-head madison; sandboxed apt-cache madison kubeadm kubelet kubectl 2>/dev/null | body
-head asked "$1"; in_sources told "$1" $files
+heading update "$rc"; body < "$dir/said"
+heading madison; sandboxed apt-cache madison kubeadm kubelet kubectl 2>/dev/null | body
+heading asked "$1"; in_apt_sources told "$1" $files
 case $known in @@unused*) printf '%s\n' "$known" ;; esac
 # The host's copies of the repository's key, and the key that the repository has now. apt's helper knows apt's proxies and
 # logins; curl takes a URL with a password outside of its arguments. Source: pkgs.k8s.io has Release.key next to InRelease.
 [ -z "${2:-}" ] || exit 0
-for file in $(key_files); do head key "$file"; keys_in "$file" | base64 | body; done
+for file in $(key_files); do heading key "$file"; keys_in "$file" | base64 | body; done
 url=$(sandboxed apt-get update --print-uris 2> /dev/null | sed -n "s#^'\(.*\)/InRelease' .*#\1/Release.key#p" | sed 1q)
 case $url in
   "") ;;
   *://*@*) echo "url = \"$url\"" | curl -q -fsSL -m 15 -K - -o "$dir/Release.key" ;;
   *) sandboxed /usr/lib/apt/apt-helper download-file "$(echo "$url" | sed 's/^file:/copy:/')" "$dir/Release.key" ;;
 esac > /dev/null 2>&1
-if [ -f "$dir/Release.key" ]; then head published; dd if="$dir/Release.key" bs=64k count=1 2> /dev/null | base64 | body; fi
+if [ -f "$dir/Release.key" ]; then heading published; dd if="$dir/Release.key" bs=64k count=1 2> /dev/null | base64 | body; fi

@@ -2,8 +2,11 @@
 # Download packages to where apt looks for them, and images to the container runtime. Nothing is installed: kubeadm of the
 # new version is unpacked into a temporary directory, to list its images. Workers need no images: the DaemonSet of
 # kube-proxy pulls its own. Dependencies are downloaded if the repository has newer ones.
-. ./maintenance/packages/apt/sandbox.sh; . ./maintenance/packages/images.sh
 # Parameters: minor version images packages...
+. ./maintenance/packages/apt/sandbox.sh
+. ./maintenance/packages/images.sh
+set -u
+make_sandbox "$1"
 version=$2 images=$3; shift 3
 newest() { sandboxed apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }'; }
 sandboxed apt-get update || exit

@@ -1,15 +1,19 @@
-# $1 a minor version
+# After `make_sandbox MINOR`,
 # `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary directory `$dir`. It uses the
 # host's keys and settings.
-set -u
-. ./maintenance/packages/apt/sources.sh; . ./cluster/facts/temp_dir.sh
-mkdir -p "$dir/lists/partial" "$dir/parts"
-: > "$dir/none.list"
+. ./cluster/facts/apt/sources.sh
+. ./cluster/facts/temp_dir.sh
 part() { case $1 in */sources.list) echo main.list ;; *) echo "${1##*/}" ;; esac; }
-for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
-  in_sources only "$1" "$file" > "$dir/parts/$(part "$file")"
-done
-trust=
+make_sandbox() {
+  find_apt_sources
+  make_temp_dir
+  mkdir -p "$dir/lists/partial" "$dir/parts"
+  : > "$dir/none.list"
+  for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
+    in_apt_sources only "$1" "$file" > "$dir/parts/$(part "$file")"
+  done
+  trust=
+}
 # `with_key BASE64` makes `sandboxed` verify the repository with only this key, which the host gets later. "" is a no-op.
 with_key() {
   [ -n "$1" ] || return 0

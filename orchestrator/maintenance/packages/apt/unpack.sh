@@ -1,7 +1,8 @@
 # $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
-# With these arguments, `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
+# With these arguments, and after `prepare_unpack`,
+# `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
 . ./maintenance/packages/apt/sandbox.sh
-with_key "${4:-}"
+prepare_unpack() { make_sandbox "$1"; with_key "${4:-}"; }
 unpack() {
   sandboxed apt-get update && cd "$dir" && sandboxed apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
 }
@@ -13,7 +14,7 @@ simulated() {
 }
 installable() {
   mkdir "$dir/all"
-  for file in $files; do in_sources all "$1" "$file" > "$dir/all/$(part "$file")"; done
+  for file in $files; do in_apt_sources all "$1" "$file" > "$dir/all/$(part "$file")"; done
   cp -s /var/lib/apt/lists/*_* "$dir/lists/" 2> /dev/null
   some="${2%-*}-*"
   simulated "$some" "" > "$dir/apt" 2>&1 || simulated "$some" "cri-tools kubernetes-cni" > /dev/null 2>&1 ||

@@ -1,4 +1,4 @@
-. ./maintenance/packages/patient.sh
+. ./cluster/facts/patient.sh
 # `update OPTION…` reads the package lists.
 update() { patient apt-get update -q -o APT::Get::List-Cleanup=0 "$@"; }
 # Finishes what an interrupted dpkg left. A package that waits for another one is left to apt, which unpacks that first.

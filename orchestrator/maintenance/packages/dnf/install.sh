@@ -1,12 +1,9 @@
 # Like apt/install.sh. Excludes are only switched off for this command, and version locks follow the packages.
 # Source: dnf(8), "Install Command": an exact version is installed whether it is newer or older.
-# Parameters: held sources packages...
-set -u
-shift 2
-. ./at_exit.sh; . ./maintenance/packages/dnf/sources.sh; . ./maintenance/packages/dnf/locks.sh
-again() { relock kubeadm kubelet kubectl cri-tools kubernetes-cni; }
-at_exit again
-umask 022
+. ./at_exit.sh
+. ./cluster/facts/dnf/sources.sh
+. ./cluster/facts/dnf/locks.sh
+hold_again() { relock kubeadm kubelet kubectl cri-tools kubernetes-cni; }
 # The cache has what was prefetched. Without it, dnf may read the lists of all repositories while the node is drained.
 change() (
   set -f
@@ -15,12 +12,18 @@ change() (
   said=$(in_turn despite_others -y --refresh "$@"); rc=$?
   echo "$said" | without_credentials; exit "$rc"
 )
-undouble kubeadm kubelet kubectl cri-tools kubernetes-cni || exit
-change install $(rpm_names "$@") || exit
-# An installation that was interrupted may have replaced a binary while rpm's database still has the other version.
-for package; do
-  case $package in kube*=*) ;; *) continue ;; esac
-  ! rpm --verify --nodeps --noscripts "${package%%=*}" | grep -q -E '^(..5|missing).*/bin/' ||
-    change reinstall "${package%%=*}" || exit
-  find "$(dnf_cache)/" -name "$(rpm -q "${package%%=*}").rpm" -delete
-done
+install_packages() {
+  shift 2
+  find_dnf_sources
+  at_exit hold_again
+  umask 022
+  undouble kubeadm kubelet kubectl cri-tools kubernetes-cni || exit
+  change install $(rpm_names "$@") || exit
+  # An installation that was interrupted may have replaced a binary while rpm's database still has the other version.
+  for package; do
+    case $package in kube*=*) ;; *) continue ;; esac
+    ! rpm --verify --nodeps --noscripts "${package%%=*}" | grep -q -E '^(..5|missing).*/bin/' ||
+      change reinstall "${package%%=*}" || exit
+    find "$(dnf_cache)/" -name "$(rpm -q "${package%%=*}").rpm" -delete
+  done
+}

@@ -1,8 +1,11 @@
 # Like apt/prefetch.sh. The packages go to dnf's own cache, where the installation finds them without a network.
 # Source: libdnf, `Repo::Impl::getHash`: the cache of a repository is named after its id and its URL. dnf.conf(5): without
 # `keepcache`, the next installation deletes all that was downloaded before, so that of kubeadm would delete the kubelet.
-. ./maintenance/packages/dnf/sandbox.sh; . ./maintenance/packages/images.sh
 # Parameters: minor version images packages...
+. ./maintenance/packages/dnf/sandbox.sh
+. ./maintenance/packages/images.sh
+set -u
+make_sandbox "$1"
 version=$2 images=$3; shift 3
 umask 022; set -f
 despite_others -y -q --setopt=reposdir="$dir/all" --setopt=keepcache=1 --refresh \

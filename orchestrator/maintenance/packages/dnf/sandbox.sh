@@ -1,13 +1,17 @@
-# $1 a minor version
+# After `make_sandbox MINOR`,
 # `sandboxed REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache in the temporary directory `$dir`.
 # REPOSITORIES is `only` for those of Kubernetes, or `all`. No key is imported: see `check_signature`.
-set -u
-. ./maintenance/packages/dnf/sources.sh; . ./cluster/facts/temp_dir.sh
-minor=$1
-mkdir "$dir/only" "$dir/all" "$dir/cache"
-for file in $files; do
-  for mode in only all; do (umask 077; in_sources "$mode" "$1" "$file" > "$dir/$mode/${file##*/}"); done
-done
+. ./cluster/facts/dnf/sources.sh
+. ./cluster/facts/temp_dir.sh
+make_sandbox() {
+  find_dnf_sources
+  make_temp_dir
+  minor=$1
+  mkdir "$dir/only" "$dir/all" "$dir/cache"
+  for file in $files; do
+    for mode in only all; do (umask 077; in_dnf_sources "$mode" "$1" "$file" > "$dir/$mode/${file##*/}"); done
+  done
+}
 sandboxed() {
   repositories=$1; shift
   despite_others --setopt=reposdir="$dir/$repositories" --setopt=cachedir="$dir/cache" --setopt=system_cachedir="$dir/cache" \

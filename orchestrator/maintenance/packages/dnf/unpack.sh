@@ -1,7 +1,10 @@
 # Like apt/unpack.sh. With the host's cache, dnf does not fetch the lists of all repositories.
 . ./maintenance/packages/dnf/sandbox.sh
-link_cache "$dir/cache"
-for id in $(repository_ids); do rm -rf -- "$dir/cache/$id"[-.]*; done
+prepare_unpack() {
+  make_sandbox "$1"
+  link_cache "$dir/cache"
+  for id in $(repository_ids); do rm -rf -- "$dir/cache/$id"[-.]*; done
+}
 unpack() {
   if rpm -q --quiet "kubeadm-$2"; then mkdir -p "$dir/new/usr/bin"; cp /usr/bin/kubeadm "$dir/new/usr/bin"; return; fi
   sandboxed all -y -q --setopt='*.gpgcheck=0' install --downloadonly "kubeadm-$2" > "$dir/dnf" 2>&1 ||

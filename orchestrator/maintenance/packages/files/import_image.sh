@@ -2,8 +2,8 @@
 # Source: Kubernetes, `build/lib/release.sh`: the archives of a release name the architecture, as in
 # `registry.k8s.io/kube-proxy-amd64:v1.37.2`; kubeadm asks for the name without it.
 # Parameters: images...
-set -eu
 . ./maintenance/packages/containerd.sh
+set -eu
 command -v ctr > /dev/null || { echo "cannot import images: containerd's ctr is not installed" >&2; exit 1; }
 # Source: kind 0.33, `nodeutils.LoadImageArchive`: ctr does not know the snapshotter that the kubelet's containers use.
 snapshotter=$(containerd_setting snapshotter)

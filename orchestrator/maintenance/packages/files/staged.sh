@@ -1,10 +1,12 @@
 # $1 … binaries, each as VERSION:PATH, or as VERSION:NAME if the host knows its path
-. ./cluster/facts/frame.sh; . ./maintenance/packages/files/places.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/files/places.sh
+set -u
 for program; do
   path=${program#*:}
   case $path in /*) ;; *) path=$(place_of "$path") ;; esac
   kept=$(kept_at "$path" "${program%%:*}")
-  head staged "$program"
+  heading staged "$program"
   { echo "$kept"; sha256sum < "$kept" | cut -d ' ' -f 1; version_of "$kept"; } 2> /dev/null | body
 done
 ask images ctr --namespace k8s.io images ls -q

@@ -2,7 +2,7 @@
 # The old binary is kept in the same way; older ones are deleted. A process that runs the old file keeps running.
 # A symbolic link at PATH is replaced, and its target stays.
 # Source: rename(2); restorecon(8): a file keeps its SELinux label when it gets another name.
-. ./maintenance/packages/files/places.sh
+. ./cluster/facts/files/places.sh
 switch_program() (
   new=$(kept_at "$1" "$2") old=$(version_of "$1")
   [ "$old" != "$2" ] || exit 0

@@ -1,5 +1,5 @@
 # Like apt/unpack.sh. kubeadm comes on standard input.
-set -- kubeadm "$@"
 . ./maintenance/packages/files/receive.sh
+prepare_unpack() { receive_binary kubeadm; }
 unpack() { :; }
 installable() { :; }

@@ -15,6 +15,7 @@ from orchestrator.cluster.stores import RECORD_BYTES, StoreEntry
 from orchestrator.engine.host import Completed, Host
 from orchestrator.errors import StoreError
 from orchestrator.maintenance.storage.destinations.base import StoreBase, atomic_path, part_name
+from orchestrator.shell import command_line
 
 #: Below this rate the connection counts as broken.
 _SLOWEST_BYTES_S = 128 << 10
@@ -121,6 +122,6 @@ class HostStore(StoreBase):
         )
 
     def _run(self, script: str, *args: str, size_bytes: int = 0, timeout_s: float = 0.0, **options: Any) -> Completed:
-        argv = ["sh", "-c", script, "sh", self._directory, *args]
+        argv = command_line(script, [self._directory, *args])
         timeout_s = timeout_s or _SHORT_S + size_bytes / _SLOWEST_BYTES_S
         return self._host.run(argv, timeout_s=timeout_s, sudo=self._sudo, repeatable=True, **options)

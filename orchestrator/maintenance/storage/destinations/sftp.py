@@ -17,6 +17,7 @@ from orchestrator.engine.host import FileRefused, Files, Host, ProtocolError
 from orchestrator.errors import HostLacks, StoreError
 from orchestrator.maintenance.storage.destinations.base import StoreBase, part_name, read_pieces, save
 from orchestrator.maintenance.storage.destinations.host import HostStore
+from orchestrator.shell import invocation
 
 T = TypeVar("T")
 
@@ -31,7 +32,7 @@ def has_shell(host: Host) -> bool:
     # Source: sshd_config(5), ForceCommand: the forced command runs in place of any other, and prints something else.
     # SFTP-only servers refuse commands; accounts without a shell print a message, and fail.
     try:
-        result = host.run(["sh", "-c", f"echo {_WORD}"], timeout_s=_SHELL_CHECK_S, sudo=False, repeatable=True)
+        result = host.run(invocation(f"echo {_WORD}"), timeout_s=_SHELL_CHECK_S, sudo=False, repeatable=True)
     except HostLacks:
         return False
     return result.rc == 0 and result.text == _WORD

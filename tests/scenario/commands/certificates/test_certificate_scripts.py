@@ -1,4 +1,4 @@
-"""The scripts that read and replace certificates, run on a directory. `PkiHost` has to match them."""
+"""The scripts that read and replace certificates. `PkiHost` has to match them."""
 
 import stat
 from dataclasses import replace
@@ -10,7 +10,7 @@ from orchestrator.commands.certificates import queries
 from orchestrator.commands.certificates.facts import parse_host_certificates
 from orchestrator.shell import script
 from tests.fakes.kubeadm_pki import CLIENT, KUBELET, PKI, Pair, PkiCluster, encoded
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 
 UNITS = """
 case $* in
@@ -22,7 +22,7 @@ esac
 
 @pytest.fixture
 def host(tmp_path):
-    return RootedHost(tmp_path / "host")
+    return ShellHost(tmp_path / "host")
 
 
 def with_unit(host, program, flags=""):
@@ -30,22 +30,18 @@ def with_unit(host, program, flags=""):
 
 
 def described(host):
-    """The script's output, with the host's own paths."""
-    text = queries.CERTIFICATES.script.replace("/root/.kube", "/etc/kubernetes/kube")
-    answer = host.run(text.replace("/var/lib/rancher", "/etc/kubernetes/rancher")).stdout.decode()
-    return answer.replace(str(host.root.parent / "root"), "").replace(str(host.root), "")
+    return host.do(queries.CERTIFICATES.script)
 
 
 def with_input(host, name, lines, *words):
-    feed = host.write("/input", "".join(f"{line}\n" for line in lines))
-    host.run(f"exec < {feed}\n{script(queries.__file__, name)}", *words)
+    host.do(script(queries.__file__, name), *words, stdin="".join(f"{line}\n" for line in lines))
 
 
 def test_the_script_matches_the_fake_and_prints_no_key(host):
     fake = PkiCluster(1).hosts["cp-1"]
     for path, content in fake.files.items():
-        host.write(path, content.decode().replace("=/etc", f"={host.root}/etc"))
-    with_unit(host, "kubelet", "--kubeconfig=ROOT/etc/kubernetes/kubelet.conf")
+        host.write(path, content)
+    with_unit(host, "kubelet", "--kubeconfig=/etc/kubernetes/kubelet.conf")
 
     answer = described(host)
 
@@ -57,8 +53,8 @@ def test_the_script_matches_the_fake_and_prints_no_key(host):
 
 def test_the_files_of_a_service_are_found_through_its_settings_also_with_windows_line_ends(host):
     host.write("/etc/ssl/member.pem", Pair("etcd-1", Pair("etcd")).pem.decode().replace("\n", "\r\n"))
-    host.write("/etc/etcd.yml", f"client-transport-security:\r\n  cert-file: '{host.root}/etc/ssl/member.pem'\r\n")
-    with_unit(host, "etcd", "--config-file ROOT/etc/etcd.yml")
+    host.write("/etc/etcd.yml", "client-transport-security:\r\n  cert-file: '/etc/ssl/member.pem'\r\n")
+    with_unit(host, "etcd", "--config-file /etc/etcd.yml")
 
     [file] = parse_host_certificates("etcd-1", described(host)).files
 
@@ -73,7 +69,7 @@ def test_a_file_that_is_listed_like_a_certificate_is_damaged_unless_it_has_a_pub
 
 
 def test_the_certificates_of_k3s_are_found_in_its_directory(host):
-    host.write("/etc/kubernetes/rancher/k3s/server/tls/client-admin.crt", Pair("admin", Pair("k3s")).pem.decode())
+    host.write("/var/lib/rancher/k3s/server/tls/client-admin.crt", Pair("admin", Pair("k3s")).pem.decode())
     with_unit(host, "k3s")
 
     found = parse_host_certificates("server-1", described(host))
@@ -84,20 +80,24 @@ def test_the_certificates_of_k3s_are_found_in_its_directory(host):
 def test_new_files_keep_modes_and_links_and_the_first_old_ones_are_kept(host):
     dated, key = host.write(f"{KUBELET}/kubelet-client-2026.pem", "old"), host.path(f"{PKI}/new.key")
     dated.chmod(0o640)
-    host.path(CLIENT).symlink_to(dated)
-    gone = host.write(f"{PKI}/kubelet.crt", "self-signed")
+    host.path(CLIENT).symlink_to(dated.name)
+    host.write(f"{PKI}/kubelet.crt", "self-signed")
 
     for content in (b"first", b"second"):
-        lines = [f"600 {host.path(CLIENT)} {encoded(content)}", f"600 {key} {encoded(content)}", f"remove {gone}"]
+        lines = [
+            f"600 {CLIENT} {encoded(content)}",
+            f"600 {PKI}/new.key {encoded(content)}",
+            f"remove {PKI}/kubelet.crt",
+        ]
         with_input(host, "install_files.sh", lines, "plan")
 
     assert host.path(CLIENT).is_symlink()
     assert [(path.read_text(), stat.S_IMODE(path.stat().st_mode)) for path in (dated, key)] == [
         ("second", 0o640), ("second", 0o600)
     ]  # fmt: skip
-    assert host.read(f"/etc/kubernetes/tmp/plan{dated}") == "old"
+    assert host.read(f"/etc/kubernetes/tmp/plan{KUBELET}/{dated.name}") == "old"
     assert list(key.parent.iterdir()) == [key]
-    assert host.run(queries.PENDING.script).stdout == b"@@pending\n"
+    assert host.do(queries.PENDING.script) == "@@pending\n"
 
 
 def test_a_stage_is_created_once_and_removed(host):
@@ -114,13 +114,13 @@ def test_a_stage_is_created_once_and_removed(host):
     assert [path.name for path in host.path("/etc/kubernetes").rglob("*")] == ["pki"]
 
 
-def test_a_linked_certificate_directory_is_reported_with_both_paths(host, monkeypatch):
+def test_a_linked_certificate_directory_is_reported_with_both_paths(host):
     fake = PkiCluster(1, pki="/etc/kubernetes/ssl", link=PKI).hosts["cp-1"]
     for path, content in fake.files.items():
-        host.write(path, content.decode().replace("=/etc", f"={host.root}/etc"))
+        host.write(path, content)
     host.path(PKI).symlink_to("ssl")
-    monkeypatch.setenv("ORCHESTRATOR_HOST_PKI", str(host.path("/etc/kubernetes/ssl")))
-    with_unit(host, "kubelet", "--kubeconfig=ROOT/etc/kubernetes/kubelet.conf")
+    host.environment["ORCHESTRATOR_HOST_PKI"] = "/etc/kubernetes/ssl"
+    with_unit(host, "kubelet", "--kubeconfig=/etc/kubernetes/kubelet.conf")
 
     real, faked = (parse_host_certificates("cp-1", text) for text in (described(host), fake.describe()))
 
@@ -131,6 +131,6 @@ def test_a_linked_certificate_directory_is_reported_with_both_paths(host, monkey
 def test_missing_binaries_and_a_masked_kubelet_are_reported(host):
     host.program("systemctl", "echo masked")
 
-    answer = sections(host.run(queries.HOST_CHECK.script, "sh", "kubeadm").stdout.decode())
+    answer = sections(host.do(queries.HOST_CHECK.script, "sh", "kubeadm"))
 
     assert ([part.words for part in answer["missing"]], answer.text("kubelet")) == ([("kubeadm",)], "masked")

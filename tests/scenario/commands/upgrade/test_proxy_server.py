@@ -3,7 +3,7 @@
 import json
 
 from orchestrator.commands.upgrade.proxy_steps import SET_PROXY_SERVER
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 from tests.scenario.commands.upgrade.test_trial_runs import NEW, Operator
 
 LOCAL = "https://127.0.0.1:6443"
@@ -23,13 +23,11 @@ def test_script_changes_only_the_server_and_restarts_kube_proxy(tmp_path):
     def configmap(server):
         return {"data": {"config.conf": "mode: ipvs\n", "kubeconfig.conf": f"    server: {server}\n  name: default"}}
 
-    host = RootedHost(tmp_path / "host")
+    host = ShellHost(tmp_path / "host")
     host.write("/now", json.dumps(configmap("https://[fd00::1]:6443")))
-    host.program(
-        "kubectl", "case $5 in get) cat ROOT/now ;; replace) cat > ROOT/new ;; rollout) : > ROOT/restarted ;; esac"
-    )
+    host.program("kubectl", "case $5 in get) cat /now ;; replace) cat > /new ;; rollout) : > /restarted ;; esac")
 
-    host.run(SET_PROXY_SERVER, LOCAL)
+    host.do(SET_PROXY_SERVER, LOCAL)
 
     assert json.loads(host.read("/new")) == configmap(LOCAL)
     assert host.path("/restarted").exists()

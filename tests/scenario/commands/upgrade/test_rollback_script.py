@@ -1,4 +1,4 @@
-"""The real script that rolls back static pods, run in a temporary root directory, and killed at every call."""
+"""The real script that rolls back static pods, killed at every call."""
 
 import pytest
 
@@ -7,8 +7,7 @@ from orchestrator.cluster.facts.queries import KEPT
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
 from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS, kept_manifest, rollback_directory
-from tests.fakes.hosts import machine
-from tests.fakes.restorehost import MANIFEST, MOST, Below, RestoreHost
+from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST, MOST, ControlPlaneHost
 
 PLAN = "rollback-1"
 BACKUP = "/etc/kubernetes/tmp/kubeadm-backup-manifests-1"
@@ -16,16 +15,15 @@ GIVEN = (f"{BACKUP}/etcd.yaml", f"{BACKUP}/kube-apiserver.yaml")
 COPY = "/etc/kubernetes/tmp/kubeadm-backup-etcd-1/etcd"
 
 
-class Host(RestoreHost):
+class Host(ControlPlaneHost):
     """A control plane after an upgrade; kubeadm has backed up the old manifests and the data."""
 
     def __init__(self, directory, *, mount=False, moved=False, tool="etcdutl"):
         super().__init__(directory, mount=mount)
         self.mount = mount
-        if moved:
-            old, self.data = self.data, self.root / "var/lib/new-etcd"
-            old.rename(self.data)
-        etcd = MANIFEST.format(data=self.data, pki=self.root / "etc/kubernetes/pki")
+        data = "/var/lib/new-etcd" if moved else DATA
+        self.data = self.data.rename(self.path(data))
+        etcd = MANIFEST.format(data=data, pki="/etc/kubernetes/pki")
         kept = self.root / BACKUP[1:]
         kept.mkdir(parents=True)
         (kept / "etcd.yaml").write_text(etcd)
@@ -34,18 +32,16 @@ class Host(RestoreHost):
         copy = self.root / COPY[1:] / "member/snap"
         copy.mkdir(parents=True)
         (copy / "db").write_text("copy")
-        restore = f'exec {self.root}/bin/etcdutl.real "$@"'
-        self._program("tool.real", f'[ "$3" != --help ] || {{ echo " --data-dir"; exit; }}; {restore}')
-        self._program(
+        self.program("/image/tool", f'[ "$3" != --help ] || {{ echo " --data-dir"; exit; }}{ETCDUTL}')
+        self.program(
             "ctr",
             'for at; do :; done; case "$*" in *unmount*) rm -r "$at/usr";; '
-            f'*) mkdir -p "$at/usr/local/bin"; cp {self.root}/bin/tool.real "$at/usr/local/bin/{tool}";; esac',
+            f'*) mkdir -p "$at/usr/local/bin"; cp /image/tool "$at/usr/local/bin/{tool}";; esac',
         )
 
     def back(self, data=COPY, given=GIVEN):
         """Run the script, and return its result."""
-        here = machine(Below(self.root), name="cp-1")
-        return here.run(["sh", "-c", RESTORE_STATIC_PODS, "sh", data, PLAN, *given], timeout_s=60.0)
+        return self.run(RESTORE_STATIC_PODS, data, PLAN, *given)
 
     def before(self):
         """Return where the replaced data is kept, relative to the root."""
@@ -64,7 +60,7 @@ def host(request, tmp_path):
 def test_old_manifests_and_data_are_restored_and_the_replaced_ones_kept(host):
     done = host.back()
 
-    assert done.rc == 0, done.stderr
+    assert done.returncode == 0, done.stderr
     assert host.db() == "copy"
     assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
     assert (host.manifests / "kube-apiserver.yaml").read_text() == "older"
@@ -84,21 +80,21 @@ def test_the_copy_of_etcds_data_is_found_where_each_version_of_kubeadm_makes_it(
         (copy / "etcd-store/member").rename(copy / "member")
         (copy / "etcd-store").rmdir()
 
-    said = machine(Below(host.root), name="cp-1").run(["sh", "-c", KEPT.script, "sh"], timeout_s=60.0)
+    said = host.do(KEPT.script)
 
-    assert [kept.data for kept in parse_kept(said.text)] == [f"{copy}{copied}"]
+    assert [kept.data for kept in parse_kept(said)] == [f"/{copy.relative_to(host.root)}{copied}"]
 
 
 def test_old_data_is_restored_by_etcdctl_if_the_image_has_no_etcdutl(tmp_path):
     host = Host(tmp_path, tool="etcdctl")
 
-    assert host.back().rc == 0
+    assert host.back().returncode == 0
 
     assert host.db() == "copy"
 
 
 def test_without_a_backup_the_data_stays(host):
-    assert host.back(data="").rc == 0
+    assert host.back(data="").returncode == 0
 
     assert host.db() == "old"
     assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
@@ -111,7 +107,7 @@ def test_manifests_from_two_kubeadm_runs_are_combined(tmp_path):
 
     server = (host.manifests / "kube-apiserver.yaml").read_text()
 
-    assert host.back(given=(GIVEN[0], f"{BACKUP}-2")).rc == 0
+    assert host.back(given=(GIVEN[0], f"{BACKUP}-2")).returncode == 0
 
     assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
     assert (host.manifests / "kube-scheduler.yaml").read_text() == "older, too"
@@ -124,13 +120,11 @@ def test_manifest_with_current_settings_is_used_and_the_replaced_ones_can_return
     kept = host.root / kept_manifest(PLAN, "kube-apiserver")[1:]
     kept.parent.mkdir(parents=True)
     kept.write_text("older, with today's settings")
-    here = machine(Below(host.root), name="cp-1")
 
-    assert host.back(data="").rc == 0
+    assert host.back(data="").returncode == 0
     assert (host.manifests / "kube-apiserver.yaml").read_text() == "older, with today's settings"
 
-    released = here.run(["sh", "-c", RESTORE_STATIC_PODS, "sh", "", "undo", rollback_directory(PLAN)], timeout_s=60.0)
-    assert released.rc == 0
+    host.do(RESTORE_STATIC_PODS, "", "undo", rollback_directory(PLAN))
     assert {file.name: file.read_text() for file in host.manifests.iterdir()} == newer
 
 
@@ -140,17 +134,17 @@ def test_manifest_moved_aside_by_an_interrupted_rollback_counts_as_current(tmp_p
     aside.mkdir()
     today = (host.manifests / "kube-apiserver.yaml").rename(aside / "kube-apiserver.yaml").read_text()
 
-    said = machine(Below(host.root), name="cp-1").run(["sh", "-c", READ_MANIFESTS.script, "sh", *GIVEN], timeout_s=60.0)
+    said = host.do(READ_MANIFESTS.script, *GIVEN)
 
-    parts = sections(said.text)
+    parts = sections(said)
     assert [part.words[0] for part in parts["copy"]] == ["etcd", "kube-apiserver"]
     assert {part.words[0]: part.text for part in parts["current"]}["kube-apiserver"] == today.rstrip("\n")
 
 
 def test_second_run_changes_nothing(host):
-    assert host.back().rc == 0
+    assert host.back().returncode == 0
     once = host.tree()
-    assert host.back().rc == 0
+    assert host.back().returncode == 0
 
     assert host.tree() == once
 
@@ -160,7 +154,7 @@ def test_kubelet_is_stopped_while_static_pods_change(host, data):
     """One that was started while its API server was away would, and ends none by itself."""
     done = host.back(data)
 
-    assert done.rc == 0, done.stderr
+    assert done.returncode == 0, done.stderr
     assert {*host.told[:-1]} == {"stop kubelet"}
     assert host.told[-1] == "start kubelet"
 
@@ -169,7 +163,7 @@ def test_kubelet_is_started_again_after_a_failure(tmp_path):
     host = Host(tmp_path)
     host.fail("mv", "*etcd.before-*")
 
-    assert host.back().rc != 0
+    assert host.back().returncode != 0
 
     assert host.told == ["stop kubelet", "start kubelet"]
 
@@ -182,7 +176,7 @@ def test_script_recovers_from_a_kill_at_every_call(tmp_path):
             host.kill_at(call)
             host.back()
             ended = host.heal() < call
-            assert host.back().rc == 0
+            assert host.back().returncode == 0
             assert host.db() == "copy", call
             assert "old" in host.tree().values()
             assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
@@ -201,13 +195,13 @@ def test_missing_backup_stops_the_script_unless_it_was_already_copied(tmp_path):
     before = host.tree()["etc/kubernetes/manifests/kube-apiserver.yaml"]
 
     gone = host.back()
-    assert gone.rc == 7
-    assert GIVEN[1].encode() in gone.stderr
+    assert gone.returncode == 7
+    assert GIVEN[1] in gone.stderr
     assert host.tree()["etc/kubernetes/manifests/kube-apiserver.yaml"] == before
     kept.write_text(text)
-    assert host.back().rc == 0
+    assert host.back().returncode == 0
     kept.unlink()
-    assert host.back().rc == 0
+    assert host.back().returncode == 0
 
 
 def test_manifest_without_a_data_directory_stops_the_script_early(tmp_path):
@@ -215,7 +209,7 @@ def test_manifest_without_a_data_directory_stops_the_script_early(tmp_path):
     (host.root / BACKUP[1:] / "etcd.yaml").write_text("image: registry.k8s.io/etcd:3.6.8-0\n")
 
     done = host.back()
-    assert done.rc == 6
-    assert b"etcd.yaml" in done.stderr
+    assert done.returncode == 6
+    assert "etcd.yaml" in done.stderr
     assert host.db() == "old"
     assert "3.7.0" in (host.manifests / "etcd.yaml").read_text()

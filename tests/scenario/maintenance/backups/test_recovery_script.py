@@ -1,34 +1,34 @@
-"""The files that a recovery set collects, on a host that is a directory."""
+"""The files that a recovery set collects."""
 
 import io
 import tarfile
 
 from orchestrator.maintenance.backups.steps import _COLLECT
-from tests.fakes.processes import told_by_pidof
-from tests.fakes.rootedhost import RootedHost
+from orchestrator.shell import command_line
+from tests.fakes.shellhost import ShellHost
 
 
 def collect(host, *files):
-    host.program("pidof", "exit 1")  # other tests run etcd on this machine
-    packed = host.run(told_by_pidof(_COLLECT), *map(str, files)).stdout
+    packed = host.execute(command_line(_COLLECT, files)).stdout
     with tarfile.open(fileobj=io.BytesIO(packed)) as collected:
         return {f"/{name}" for name in collected.getnames()}
 
 
 def test_named_files_are_in_the_set_if_they_exist(tmp_path):
-    host = RootedHost(tmp_path / "host")
-    settings = host.write("/etc/kubernetes/kubelet.env", "KUBELET_ADDRESS=--node-ip=10.0.0.5\n")
+    host = ShellHost(tmp_path / "host")
+    settings = "/etc/kubernetes/kubelet.env"
+    host.write(settings, "KUBELET_ADDRESS=--node-ip=10.0.0.5\n")
 
-    assert collect(host, settings, "/nowhere/kubelet") == {str(settings), "/tools"}
+    assert collect(host, settings, "/nowhere/kubelet") == {settings, "/tools"}
 
 
-def test_certificates_and_kubectl_are_taken_from_where_the_host_has_them(tmp_path, monkeypatch):
-    host = RootedHost(tmp_path / "host")
-    key = host.write("/var/lib/minikube/certs/etcd/ca.key")
-    kubectl = host.write("/var/lib/minikube/binaries/kubectl", "#!/bin/sh\necho 'items: []'\n")
-    kubectl.chmod(0o755)
+def test_certificates_and_kubectl_are_taken_from_where_the_host_has_them(tmp_path):
+    host = ShellHost(tmp_path / "host")
+    key = "/var/lib/minikube/certs/etcd/ca.key"
+    host.write(key)
+    host.program("/var/lib/minikube/binaries/kubectl", "echo 'items: []'")
     host.program("systemctl", "echo '[Service]'")
-    monkeypatch.setenv("ORCHESTRATOR_HOST_PKI", str(key.parent.parent))
-    monkeypatch.setenv("ORCHESTRATOR_HOST_PATH", str(kubectl.parent))
+    host.environment["ORCHESTRATOR_HOST_PKI"] = "/var/lib/minikube/certs"
+    host.environment["ORCHESTRATOR_HOST_PATH"] = "/var/lib/minikube/binaries"
 
-    assert collect(host) >= {str(key), "/configmaps.yaml", "/tools/kubelet-unit.txt"}
+    assert collect(host) >= {key, "/configmaps.yaml", "/tools/kubelet-unit.txt"}

@@ -1,4 +1,4 @@
-"""Reading an API server's keys: the real scripts, on a host in a temporary directory."""
+"""Reading an API server's keys: the real scripts."""
 
 import json
 import re
@@ -9,31 +9,22 @@ import yaml
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backups.decryption import check, facts
 from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider, read_on_host
-from tests.fakes.processes import told_by_pidof
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 
 STORED = facts.group_stored([(SECRET, encrypted("aescbc", "k1"))])
 FILE = configuration(provider("aescbc", k1=OLD))
 FLAG = "--encryption-provider-config"
 
 
-class Reader:
-    def __init__(self, host):
-        self.host = host
-
-    def ask(self, node, query, *words):
-        return self.host.run(told_by_pidof(query.script), *words).stdout.decode()
-
-
 @pytest.fixture
 def host(tmp_path):
-    return RootedHost(tmp_path / "host")
+    return ShellHost(tmp_path / "host")
 
 
-def manifest(host, *flags):
+def manifest(*flags):
     """Of an API server whose container has the host's /srv/keys at /keys."""
     server = {"command": ["kube-apiserver", *flags], "volumeMounts": [{"name": "keys", "mountPath": "/keys"}]}
-    volume = {"name": "keys", "hostPath": {"path": str(host.path("/srv/keys"))}}
+    volume = {"name": "keys", "hostPath": {"path": "/srv/keys"}}
     return yaml.safe_dump({"spec": {"containers": [server], "volumes": [volume]}})
 
 
@@ -66,16 +57,16 @@ def test_no_part_of_a_secret_leaves_the_host(tmp_path, text):
 @pytest.mark.parametrize("flags", [[f"{FLAG}=/keys/enc.yaml"], [FLAG, "/keys/enc.yaml"]])
 @pytest.mark.parametrize("directory", ["manifests", "orchestrator-restore-1"])
 def test_static_pod_has_the_file_that_its_manifest_mounts(host, flags, directory):
-    file = host.write("/srv/keys/enc.yaml", FILE)
-    host.write(f"/etc/kubernetes/{directory}/kube-apiserver.yaml", manifest(host, *flags))
+    host.write("/srv/keys/enc.yaml", FILE)
+    host.write(f"/etc/kubernetes/{directory}/kube-apiserver.yaml", manifest(*flags))
 
-    servers = check.require_keys(Reader(host), STORED, ["cp-1"], what="the snapshot")
+    servers = check.require_keys(host, STORED, ["cp-1"], what="the snapshot")
 
-    assert servers["cp-1"].path == str(file)
+    assert servers["cp-1"].path == "/srv/keys/enc.yaml"
 
 
 def test_stopped_service_has_the_file_of_its_unit(host):
-    file = host.write("/srv/keys/enc.yaml", configuration(provider("aescbc", k2=NEW)))
+    host.write("/srv/keys/enc.yaml", configuration(provider("aescbc", k2=NEW)))
     start = f"{{ path=/bin/kube-apiserver ; argv[]=/bin/kube-apiserver {FLAG}=enc.yaml ; ignore_errors=no }}"
     host.program(
         "systemctl",
@@ -83,30 +74,30 @@ def test_stopped_service_has_the_file_of_its_unit(host):
           list-units*) echo kube-apiserver.service ;;
           *=ExecStart*) echo '{start}' ;;
           *,ExecStart*) echo 'ExecStart={start}' ;;
-          *WorkingDirectory*) echo ROOT/srv/keys ;;
+          *WorkingDirectory*) echo /srv/keys ;;
         esac""",
     )
 
     with pytest.raises(Refused) as caught:
-        check.require_keys(Reader(host), STORED, ["cp-1"], what="the snapshot")
+        check.require_keys(host, STORED, ["cp-1"], what="the snapshot")
 
-    assert all(word in caught.value.remedy for word in ("cp-1", '"k1"', str(file)))
+    assert all(word in caught.value.remedy for word in ("cp-1", '"k1"', "/srv/keys/enc.yaml"))
 
 
 def test_missing_file_is_refused(host):
-    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(host, f"{FLAG}=/keys/enc.yaml"))
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(f"{FLAG}=/keys/enc.yaml"))
 
     with pytest.raises(Refused, match=r"srv/keys/enc\.yaml"):
-        check.require_keys(Reader(host), (), ["cp-1"], what="the snapshot")
+        check.require_keys(host, (), ["cp-1"], what="the snapshot")
 
 
 def test_given_manifest_counts_instead_of_the_present_one(host):
     host.write("/srv/keys/enc.yaml", FILE)
-    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(host, f"{FLAG}=/keys/enc.yaml"))
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(f"{FLAG}=/keys/enc.yaml"))
 
     with pytest.raises(Refused, match=FLAG):
-        check.require_keys(Reader(host), STORED, ["cp-1"], what="the data", manifests={"cp-1": manifest(host)})
+        check.require_keys(host, STORED, ["cp-1"], what="the data", manifests={"cp-1": manifest()})
 
 
 def test_host_without_an_api_server_is_left_out(host):
-    assert check.read_server_keys(Reader(host), STORED, ["etcd-1"]) == {}
+    assert check.read_server_keys(host, STORED, ["etcd-1"]) == {}

@@ -5,26 +5,25 @@ import subprocess
 import pytest
 
 from tests.fakes import scripts
+from tests.fakes.shellhost import ShellHost
 
 
 @pytest.fixture
 def host(tmp_path):
-    """A host whose kubectl notes its words; what is called with them."""
-    (tmp_path / "pki").mkdir()
-    (tmp_path / "admin.conf").touch()
+    """A function that returns what kubectl is asked, for the subject of the API server's certificate."""
+    made = ShellHost(tmp_path)
+    made.write("/etc/kubernetes/admin.conf")
+    certificate = made.write("/etc/kubernetes/pki/apiserver-kubelet-client.crt")
 
     def called(subject, rc=0):
-        program = tmp_path / "kubectl"
-        program.write_text(f'#!/bin/sh\necho "$*" >> {tmp_path}/asked\nexit {rc}\n')
-        program.chmod(0o755)
+        made.program("kubectl", f"exit {rc}")
+        certificate.unlink()
         if subject:
             argv = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-            argv += ["-subj", subject, "-keyout", "/dev/null", "-out", f"{tmp_path}/pki/apiserver-kubelet-client.crt"]
+            argv += ["-subj", subject, "-keyout", "/dev/null", "-out", certificate]
             subprocess.run(argv, check=True, capture_output=True)
-        script = scripts.whole("maintenance/health/kubelet_access.sh").replace("/etc/kubernetes", str(tmp_path))
-        subprocess.run(["sh", "-euc", f"PATH={tmp_path}:$PATH\n{script}kubelet_access"], check=True)
-        asked = tmp_path / "asked"
-        return asked.read_text() if asked.exists() else ""
+        made.do(scripts.using("maintenance/health/kubelet_access.sh", "set -eu; kubelet_access"))
+        return "\n".join(made.calls())
 
     return called
 

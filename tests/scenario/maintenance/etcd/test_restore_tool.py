@@ -1,8 +1,6 @@
-"""The search for the restore tool and for moved manifests: the real scripts, on a host in a temporary directory."""
+"""The search for the restore tool and for moved manifests: the real scripts."""
 
 import hashlib
-import os
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -13,40 +11,28 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.restore.steps import CollectManifests
 from orchestrator.maintenance.etcd import queries
 from orchestrator.maintenance.etcd.hosts import manifests_to_put_back, parse_host
-from tests.fakes.processes import ProcessTable
+from tests.fakes.shellhost import ShellHost
 
 REPOSITORY = "registry.k8s.io/etcd"
 #: Mounts an image by copying its directory below `images`.
 CTR = """\
 for last; do :; done
 case "$*" in
-  *" ls "*) cd {root}/images && find . -name '*:*' | cut -c 3- ;;
+  *" ls "*) cd /images && find . -name '*:*' | cut -c 3- ;;
   *unmount*) rm -r "$last/usr" ;;
-  *) cp -r "{root}/images/$5/usr" "$last/" ;;
+  *) cp -r "/images/$5/usr" "$last/" ;;
 esac"""
 
 
-class Host:
+class Host(ShellHost):
     def __init__(self, root):
-        self.root = root
-        self.manifests = root / "kubernetes/manifests"
-        for directory in (self.manifests, root / "images", root / "scratch"):
-            directory.mkdir(parents=True)
-        self.write("kubernetes/pki/apiserver.crt", "")
-        self.write("kubernetes/pki/etcd/server.crt", "")
-        self.executable("path/ctr", CTR.format(root=root))
-        self.executable("path/systemctl", "exit 1")
-        self._processes = ProcessTable(root / "proc")
-
-    def write(self, path, text, mode=0o600):
-        file = self.root / path
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
-        file.chmod(mode)
-        return file
-
-    def executable(self, path, script):
-        self.write(path, f"#!/bin/sh\n{script}\n", 0o755)
+        super().__init__(root)
+        for directory in ("/etc/kubernetes/manifests", "/images"):
+            self.path(directory).mkdir(parents=True)
+        self.write("/etc/kubernetes/pki/apiserver.crt")
+        self.write("/etc/kubernetes/pki/etcd/server.crt")
+        self.program("ctr", CTR)
+        self.program("systemctl", "exit 1")
 
     def install(self, directory, name, version):
         """Install etcdctl or etcdutl, with the flags of that version."""
@@ -55,31 +41,21 @@ class Host:
         if name == "etcdctl" and numbers >= (3, 6):
             flags = "COMMANDS: save"
         script = f'if [ "$1" = version ]; then echo "{name} version: {version}"; else echo "{flags}"; fi'
-        self.executable(f"{directory}/{name}", script)
+        self.program(f"{directory}/{name}", script)
 
     def image(self, version, *names, repository=REPOSITORY):
         for name in names:
-            self.install(f"images/{repository}:{version}-0/usr/local/bin", name, version)
-
-    def run(self, script, *words):
-        script = self._processes.within(script)
-        script = script.replace("/root /home/* /opt /tmp /var/tmp", f"{self.root}/home")
-        script = script.replace(" /usr/local/bin /usr/bin /opt/bin", f" {self.root}/host")
-        script = script.replace("/var/tmp/", f"{self.root}/scratch/")
-        script = script.replace("/etc/kubernetes", f"{self.root}/kubernetes")
-        environ = {**os.environ, "PATH": f"{self.root}/path:{os.environ['PATH']}"}
-        argv = ["sh", "-c", script, "sh", *words]
-        return subprocess.run(argv, env=environ, capture_output=True, text=True, timeout=300, check=False)
+            self.install(f"/images/{repository}:{version}-0/usr/local/bin", name, version)
 
     def restore_tool(self, version):
         """Return where the tool for that etcd was found, and its name."""
         done = self.run(queries.RESTORE_TOOL.script, f"{REPOSITORY}:{version}-0")
         assert done.returncode == 0, done.stderr
-        assert not list((self.root / "scratch").iterdir()), "an image is still mounted"
+        assert not list(self.path("/var/tmp").iterdir()), "an image is still mounted"
         tool = sections(done.stdout).text("tool")
         if not tool:
             return None
-        return "host" if Path(tool).parent.name == "host" else "image", Path(tool).name
+        return "host" if tool.startswith("/opt/bin/") else "image", Path(tool).name
 
     def describe(self, *words):
         return parse_host("cp-1", self.run(queries.ETCD_HOST.script, *words).stdout)
@@ -92,14 +68,14 @@ def host(tmp_path):
 
 def test_etcdctl_of_a_3_5_image_wins_over_the_hosts_etcdutl(host):
     host.image("3.5.21", "etcdctl")
-    host.install("host", "etcdutl", "3.5.21")
+    host.install("/opt/bin", "etcdutl", "3.5.21")
 
     assert host.restore_tool("3.5.21") == ("image", "etcdctl")
 
 
 def test_image_without_a_tool_uses_the_hosts(host):
     host.image("3.6.4", "etcdctl")
-    host.install("host", "etcdutl", "3.6.1")
+    host.install("/opt/bin", "etcdutl", "3.6.1")
 
     assert host.restore_tool("3.6.4") == ("host", "etcdutl")
 
@@ -115,13 +91,13 @@ def test_other_minor_versions_and_other_repositories_are_not_used(host):
     host.image("3.6.4", "etcdctl")
     host.image("3.5.24", "etcdctl", "etcdutl")
     host.image("3.6.5", "etcdutl", repository="example.test/etcd")
-    host.install("host", "etcdutl", "3.7.0")
+    host.install("/opt/bin", "etcdutl", "3.7.0")
 
     assert host.restore_tool("3.6.4") is None
 
 
 def test_host_tool_that_cannot_bump_the_revision_is_not_used(host):
-    host.install("host", "etcdutl", "3.5.1")
+    host.install("/opt/bin", "etcdutl", "3.5.1")
 
     assert host.restore_tool("3.5.21") is None
 
@@ -139,8 +115,8 @@ SERVER = manifest("kube-apiserver", "--etcd-servers=https://127.0.0.1:2379")
 
 
 def test_host_is_described_with_its_moved_manifests(host):
-    host.write("home/stopped/kube-apiserver.yaml", SERVER)
-    host.write("kubernetes/etcd.yaml.bak", manifest("etcd", "--name=cp-1"))
+    host.write("/root/stopped/kube-apiserver.yaml", SERVER)
+    host.write("/etc/kubernetes/etcd.yaml.bak", manifest("etcd", "--name=cp-1"))
 
     described = host.describe("moved")
 
@@ -150,59 +126,61 @@ def test_host_is_described_with_its_moved_manifests(host):
 
 
 def test_kubeadms_backups_and_files_that_others_can_write_are_not_candidates(host):
-    host.write("kubernetes/tmp/kube-apiserver.yaml", SERVER)
-    host.write("home/kube-apiserver.yaml", SERVER, 0o666)
+    host.write("/etc/kubernetes/tmp/kube-apiserver.yaml", SERVER)
+    host.write("/root/kube-apiserver.yaml", SERVER, 0o666)
 
     assert host.describe("moved").absent["kube-apiserver"] == ()
 
 
 def test_identical_copies_count_once(host):
-    host.write("home/kube-apiserver.yaml", SERVER)
-    host.write("home/kube-apiserver.yaml.bak", SERVER)
+    host.write("/root/kube-apiserver.yaml", SERVER)
+    host.write("/root/kube-apiserver.yaml.bak", SERVER)
 
     assert len(host.describe("moved").absent["kube-apiserver"]) == 1
 
 
 def test_identical_copy_does_not_hide_an_unfinished_run(host):
-    host.write("kubernetes/backup/kube-apiserver.yaml", SERVER)
-    of_the_run = host.write("kubernetes/orchestrator-restore-1/kube-apiserver.yaml", SERVER)
+    host.write("/etc/kubernetes/backup/kube-apiserver.yaml", SERVER)
+    of_the_run = "/etc/kubernetes/orchestrator-restore-1/kube-apiserver.yaml"
+    host.write(of_the_run, SERVER)
 
-    assert [moved.path for moved in host.describe("moved").absent["kube-apiserver"]] == [str(of_the_run)]
+    assert [moved.path for moved in host.describe("moved").absent["kube-apiserver"]] == [of_the_run]
 
 
 def test_scheduler_is_found_in_the_directory_of_a_run_that_failed_after_starting_the_api_server(host):
-    host.write("kubernetes/manifests/kube-apiserver.yaml", SERVER)
-    host.write("kubernetes/manifests/etcd.yaml", manifest("etcd"))
-    of_the_run = host.write("kubernetes/orchestrator-restore-1/kube-scheduler.yaml", manifest("kube-scheduler"))
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", SERVER)
+    host.write("/etc/kubernetes/manifests/etcd.yaml", manifest("etcd"))
+    of_the_run = "/etc/kubernetes/orchestrator-restore-1/kube-scheduler.yaml"
+    host.write(of_the_run, manifest("kube-scheduler"))
 
-    assert [moved.path for moved in manifests_to_put_back(host.describe("moved"))] == [str(of_the_run)]
+    assert [moved.path for moved in manifests_to_put_back(host.describe("moved"))] == [of_the_run]
 
 
 def test_scheduler_is_found_if_it_was_moved_with_etcd_but_without_the_api_server(host):
-    host.write("kubernetes/manifests/kube-apiserver.yaml", SERVER)
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", SERVER)
     for component in ("etcd", "kube-scheduler"):
-        host.write(f"home/{component}.yaml", manifest(component))
+        host.write(f"/root/{component}.yaml", manifest(component))
 
     assert [moved.component for moved in manifests_to_put_back(host.describe("moved"))] == ["etcd", "kube-scheduler"]
 
 
 def test_old_etcd_manifest_is_ignored_if_etcd_is_external(host):
-    host.write("kubernetes/manifests/kube-apiserver.yaml", SERVER.replace("127.0.0.1", "198.18.0.9"))
-    host.write("home/etcd.yaml", manifest("etcd"))
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", SERVER.replace("127.0.0.1", "198.18.0.9"))
+    host.write("/root/etcd.yaml", manifest("etcd"))
 
     assert host.describe("moved").external
 
 
 @pytest.mark.parametrize("changed", [False, True])
 def test_manifest_is_collected_only_as_it_was_planned(host, changed):
-    moved = host.write("home/kube-apiserver.yaml", SERVER + "# changed" if changed else SERVER)
+    moved = host.write("/root/kube-apiserver.yaml", SERVER + "# changed" if changed else SERVER)
     sha256 = hashlib.sha256(SERVER.encode()).hexdigest()
 
-    done = host.run(CollectManifests.shell, "plan", "", "", "", "kube-apiserver", sha256, str(moved))
+    done = host.run(CollectManifests.shell, "plan", "", "", "", "kube-apiserver", sha256, "/root/kube-apiserver.yaml")
 
     assert done.returncode == (7 if changed else 0), done.stderr
     assert moved.exists() is changed
-    assert (host.root / "kubernetes/orchestrator-plan/kube-apiserver.yaml").exists() is not changed
+    assert host.path("/etc/kubernetes/orchestrator-plan/kube-apiserver.yaml").exists() is not changed
 
 
 # ---- an API server without etcd ---------------------------------------------------------------------------------
@@ -212,10 +190,12 @@ def test_manifest_is_collected_only_as_it_was_planned(host, changed):
 def test_failing_readyz_checks_are_named(host, newline):
     checks = ["[+]ping ok", "[-]etcd failed: reason withheld", "[-]etcd-readiness failed: reason withheld"]
     body = newline.join([*checks, "readyz check failed"])
-    error = host.write("error", f'an error on the server ("{body}") has prevented the request from succeeding\n')
-    host.write("kubernetes/manifests/kube-apiserver.yaml", manifest("kube-apiserver", "--advertise-address=127.0.0.1"))
-    host.write("kubernetes/admin.conf", "")
-    host.executable("path/kubectl", f"cat {error} >&2; exit 1")
+    host.write("/error", f'an error on the server ("{body}") has prevented the request from succeeding\n')
+    host.write(
+        "/etc/kubernetes/manifests/kube-apiserver.yaml", manifest("kube-apiserver", "--advertise-address=127.0.0.1")
+    )
+    host.write("/etc/kubernetes/admin.conf", "")
+    host.program("kubectl", "cat /error >&2; exit 1")
 
     problem, _ = parse_api(host.run(API.script, "0").stdout)
 

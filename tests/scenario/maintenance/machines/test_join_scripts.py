@@ -1,11 +1,11 @@
-"""The scripts that join a host and undo that, in a temporary root: what they leave, and who can read it."""
+"""The scripts that join a host and undo that: what they leave, and who can read it."""
 
 import tarfile
 
 import pytest
 
 from orchestrator.maintenance.machines.add.steps import JOIN, UNDO
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 
 PROGRAMS = ("kubeadm", "systemctl", "dpkg", "dpkg-query", "apt-mark", "apt-get", "swapon", "sync")
 
@@ -13,7 +13,7 @@ PROGRAMS = ("kubeadm", "systemctl", "dpkg", "dpkg-query", "apt-mark", "apt-get",
 @pytest.fixture
 def host(tmp_path):
     """A prepared host, with fake binaries that do nothing."""
-    made = RootedHost(tmp_path / "host")
+    made = ShellHost(tmp_path / "host")
     for name in PROGRAMS:
         made.program(name)
     for name in ("own", "files", "packages", "settings", "there", "held"):
@@ -23,33 +23,32 @@ def host(tmp_path):
     return made
 
 
-def test_undo_removes_copied_secrets_and_restores_the_files_they_replaced(host, tmp_path):
-    new, replaced = tmp_path / "etc/encryption/the keys.yaml", tmp_path / "etc/audit.yaml"
-    new.parent.mkdir(parents=True)
-    new.write_text("secret")
-    replaced.write_text("of the cluster")
+def test_undo_removes_copied_secrets_and_restores_the_files_they_replaced(host):
+    new, replaced = (
+        host.write("/etc/encryption/the keys.yaml", "secret"),
+        host.write("/etc/audit.yaml", "of the cluster"),
+    )
     with tarfile.open(host.path("/run/orchestrator-add-1/certificates.tar"), "w") as archive:
-        archive.add(new)
-        archive.add(replaced)
+        for file in (new, replaced):
+            archive.add(file, file.relative_to(host.root))
     new.unlink()
     replaced.write_text("of the host")
 
-    host.run(JOIN, "add-1")
+    host.do(JOIN, "add-1")
     assert (new.read_text(), replaced.read_text()) == ("secret", "of the cluster")
-    host.run(UNDO, "add-1")
+    host.do(UNDO, "add-1")
 
     assert not new.exists()
     assert replaced.read_text() == "of the host"
 
 
 def test_kubeadm_reset_gets_the_cri_socket(host):
-    host.program("kubeadm", 'echo "$@" >> ROOT/kubeadm')
     host.write("/var/lib/orchestrator/add-1/added/joining")
 
-    host.run(JOIN, "add-1")
+    host.do(JOIN, "add-1")
     host.write("/run/orchestrator-add-1/join.yaml")
-    host.run(UNDO, "add-1")
+    host.do(UNDO, "add-1")
 
-    resets = [line for line in host.read("/kubeadm").splitlines() if line.startswith("reset")]
+    resets = [line for line in host.calls() if line.startswith("kubeadm reset")]
     assert len(resets) == 2
     assert all(" --cri-socket unix:///run/containerd/containerd.sock " in line for line in resets)

@@ -1,18 +1,18 @@
-"""What a new machine reports about itself, in a temporary root."""
+"""What a new machine reports about itself."""
 
 import pytest
 
 from orchestrator.maintenance.machines.add.facts import KUBELET_FLAGS, MACHINE, parse_flags, parse_machine
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 
 #: Vagrant's first network is the same on all machines: only the second one leads to the others.
 ROUTES = """
 case "$*" in
   "-o address show") echo "1: a inet 10.0.2.15/24"; echo "2: b inet 192.168.56.12/24" ;;
   "-o -4 address show dev a "*) echo "1: a inet 10.0.2.15/24 scope global a" ;;
-  *default) cat ROOT/default ;;
+  *default) cat /default ;;
   *" 192.168.56.10") echo "192.168.56.10 dev b src 192.168.56.12 uid 0" ;;
-  *" fd00::10") cat ROOT/route6 ;;
+  *" fd00::10") cat /route6 ;;
   *) echo "10.0.2.2 dev a src 10.0.2.15 uid 0" ;;
 esac
 """
@@ -20,18 +20,18 @@ esac
 
 @pytest.fixture
 def host(tmp_path):
-    made = RootedHost(tmp_path / "host")
+    made = ShellHost(tmp_path / "host")
     made.program("hostname", "echo node-4")
     made.program("uname", "case $1 in -n) echo node-4 ;; *) echo x86_64 ;; esac")
     made.program("ip", ROUTES)
-    made.program("getent", 'case "$*" in *files*) cat ROOT/hosts ;; *dns*) ;; *) echo "$2 STREAM" ;; esac')
+    made.program("getent", 'case "$*" in *files*) cat /hosts ;; *dns*) ;; *) echo "$2 STREAM" ;; esac')
     made.write("/default", "default via 10.0.2.2 dev a proto dhcp\n")
     made.write("/hosts", "127.0.1.1 STREAM node-4\n")
     return made
 
 
 def flags(host, server, resolver="", dual_stack=()):
-    return parse_flags(host.run(KUBELET_FLAGS.script, server, resolver, *dual_stack).stdout.decode())
+    return parse_flags(host.do(KUBELET_FLAGS.script, server, resolver, *dual_stack))
 
 
 def test_kubelet_gets_node_ip_if_the_default_route_does_not_lead_to_the_cluster(host):
@@ -74,9 +74,9 @@ def test_address_of_the_hostname_also_stays_in_a_dual_stack_cluster(host):
 
 
 def test_kubelet_uses_the_hosts_resolv_conf_if_the_clusters_file_is_missing(host):
-    there = host.write("/resolved.conf")
+    host.write("/resolved.conf")
 
-    assert flags(host, "10.0.2.2", str(there)) == {}
+    assert flags(host, "10.0.2.2", "/resolved.conf") == {}
     assert flags(host, "10.0.2.2", "/run/nowhere.conf") == {"resolv-conf": "/etc/resolv.conf"}
 
 
@@ -88,9 +88,10 @@ def test_one_query_finds_all_obstacles(host):
     )
     host.write("/etc/hostname", "# by hand\nDebian\n")
     host.write("/sys/class/net/cni0/address")
+    host.program("stat", "echo cgroup2fs")
 
-    found = parse_machine("h", host.run(MACHINE.script, "add-1").stdout.decode())
+    found = parse_machine("h", host.do(MACHINE.script, "add-1"))
 
     assert (found.booting, found.name, found.next_name, found.bridge) == (True, "node-4", "debian", True)
     assert (found.containerd, found.offered_containerd, found.kubeadm) == ("1.4.13~ds1", "1.6.20", ("1.36.3-1.1",))
-    assert found.cgroup in ("v1", "v2")
+    assert found.cgroup == "v2"

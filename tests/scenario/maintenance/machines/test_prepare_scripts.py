@@ -1,11 +1,12 @@
-"""A fresh host gets the cluster's settings, whatever its previous state. Both hosts are temporary directories."""
+"""A fresh host gets the cluster's settings, whatever its previous state."""
 
 import tomllib
 
 import pytest
 
 from orchestrator.maintenance.machines.add.steps import PREPARE, SETTINGS, UNDO
-from tests.fakes.rootedhost import RootedHost
+from orchestrator.shell import command_line, invocation
+from tests.fakes.shellhost import ShellHost, real
 
 #: Kubernetes as the host's own apt sources offer it.
 OFFERED = "kubeadm | 1.36.3-1.1 | https://pkgs.example/v1.36/deb ./ Packages\n"
@@ -14,7 +15,7 @@ DOCKER = "https://download.docker.com/linux/debian"
 CONTAINERD = """
 case "$*" in
   "config default") echo "version = FORMAT" ;;
-  "config dump" | *"containerd/config.toml config dump") cat ROOT/dump ;;
+  "config dump" | *"containerd/config.toml config dump") cat /dump ;;
   *" config dump") [ FORMAT = 2 ] || ! grep -q "version = 1" "$2" ;;
 esac
 """
@@ -37,7 +38,7 @@ def containerd(host, format_of_settings):
 @pytest.fixture
 def plane(tmp_path):
     """A control plane with a runtime of Docker's."""
-    made = RootedHost(tmp_path / "plane")
+    made = ShellHost(tmp_path / "plane")
     containerd(made, 3)
     made.write("/dump", DUMP)
     made.write("/etc/os-release", "ID=debian\nVERSION_CODENAME=bookworm\n")
@@ -52,12 +53,12 @@ def plane(tmp_path):
 @pytest.fixture
 def host(tmp_path):
     """A bare host that a run has claimed. Its apt offers Kubernetes, and the distribution's containerd."""
-    made = RootedHost(tmp_path / "host")
+    made = ShellHost(tmp_path / "host")
     for name in ("apt-get", "apt-mark", "dpkg", "dpkg-query", "modprobe", "sync", "swapon", "swapoff", "systemctl"):
         made.program(name)
-    made.program("apt-cache", 'cat "ROOT/offered/$2"')
+    made.program("apt-cache", 'cat "/offered/$2"')
     made.program("ctr", 'echo "io.containerd.grpc.v1  cri  linux/amd64  ok"')
-    made.program("../lib/systemd/systemd-sysctl")
+    made.program("/usr/lib/systemd/systemd-sysctl")
     made.write("/offered/kubeadm", OFFERED)
     made.write("/etc/os-release", "ID=ubuntu\nVERSION_CODENAME=noble\n")
     made.write("/proc/filesystems", "nodev overlay\n")
@@ -75,8 +76,10 @@ def prepare(plane, host):
 
     def prepare(*, check=True):
         archive = host.path("/var/lib/orchestrator/add-1/added/cluster.tar")
-        archive.write_bytes(plane.run(SETTINGS, "1.36").stdout)
-        return host.run(PREPARE, "add-1", "1.36.3-*", check=check)
+        archive.write_bytes(plane.execute(command_line(SETTINGS, ["1.36"])).stdout)
+        done = host.execute(invocation(PREPARE, plan="add-1", version="1.36.3-*"))
+        assert done.returncode == 0 or not check, (done.stdout + done.stderr).decode()
+        return done
 
     return prepare
 
@@ -120,7 +123,7 @@ def test_other_runtimes_get_only_the_essential_settings(plane, host, prepare, se
 def test_settings_behind_a_symlink_are_copied_and_stay_on_the_control_plane_node(plane, host, prepare):
     settings = plane.write("/data/containerd/config.toml", f"version = 2\n{MIRROR}")
     plane.write("/data/containerd/certs.d/mirror.example/hosts.toml", "a mirror")
-    plane.path("/etc/containerd").symlink_to(settings.parent)
+    plane.path("/etc/containerd").symlink_to("/data/containerd")
 
     prepare()
 
@@ -128,10 +131,10 @@ def test_settings_behind_a_symlink_are_copied_and_stay_on_the_control_plane_node
     assert host.read("/etc/containerd/certs.d/mirror.example/hosts.toml") == "a mirror"
 
 
-def test_settings_come_from_the_file_that_the_control_plane_nodes_runtime_reads(plane, host, prepare, monkeypatch):
+def test_settings_come_from_the_file_that_the_control_plane_nodes_runtime_reads(plane, host, prepare):
     plane.write("/etc/containerd/config.toml", "version = 2\n# not in use\n")
     used = plane.write("/usr/share/containerd/config.toml", f"version = 2\n{MIRROR}")
-    monkeypatch.setenv("ORCHESTRATOR_HOST_CONTAINERD_CONFIG", str(used))
+    plane.environment["ORCHESTRATOR_HOST_CONTAINERD_CONFIG"] = "/usr/share/containerd/config.toml"
 
     prepare()
 
@@ -146,10 +149,9 @@ def test_runtime_is_pointed_to_the_new_settings_if_its_unit_names_another_file(h
 
     prepare()
     commands = [file.read_text().splitlines()[-1] for file in drop_ins.glob("*")]
-    host.run(UNDO, "add-1")
+    host.do(UNDO, "add-1")
 
-    seen = host.root.parent / "root"
-    expected = [f"ExecStart=/usr/bin/containerd --config {seen}/etc/containerd/config.toml"] if redirected else []
+    expected = ["ExecStart=/usr/bin/containerd --config /etc/containerd/config.toml"] if redirected else []
     assert commands == expected
     assert not drop_ins.exists()
 
@@ -168,7 +170,7 @@ def test_runtime_gets_the_clusters_proxy_and_undo_removes_it(plane, host, prepar
 
     prepare()
     assert host.read(drop_in) == plane.read(drop_in)
-    host.run(UNDO, "add-1")
+    host.do(UNDO, "add-1")
 
     assert not host.path(drop_in).parent.exists()
 
@@ -176,19 +178,17 @@ def test_runtime_gets_the_clusters_proxy_and_undo_removes_it(plane, host, prepar
 def test_host_trusts_the_sites_cas(plane, host, prepare):
     authority = "/usr/local/share/ca-certificates/site.crt"
     plane.write(authority, "of the registry")
-    host.program(
-        "update-ca-certificates", "cat ROOT/usr/local/share/ca-certificates/* >> ROOT/trusted; echo / >> ROOT/trusted"
-    )
+    host.program("update-ca-certificates", "cat /usr/local/share/ca-certificates/* >> /trusted; echo / >> /trusted")
 
     prepare()
-    host.run(UNDO, "add-1", check=False)
+    host.run(UNDO, "add-1")
 
     assert host.read("/trusted") == "of the registry/\n/\n"
 
 
 def test_dpkg_finds_no_settings_that_it_would_ask_about(plane, host, prepare):
     plane.write("/etc/containerd/config.toml", "version = 2\n")
-    host.program("apt-get", 'case "$*" in *force-confold*) ls ROOT/etc/containerd > ROOT/seen || true ;; esac')
+    host.program("apt-get", 'case "$*" in *force-confold*) ls /etc/containerd > /seen || true ;; esac')
 
     prepare()
 
@@ -213,17 +213,17 @@ def test_runtime_without_cri_is_an_error(host, prepare):
 def without_runtime(host):
     """A host whose containerd comes with the installation."""
     host.path("/bin/containerd").rename(host.path("/containerd"))
-    host.program("apt-get", 'echo "$@" >> ROOT/apt; case "$*" in *force-confold*) cp ROOT/containerd ROOT/bin/ ;; esac')
+    host.program("apt-get", 'echo "$@" >> /apt; case "$*" in *force-confold*) cp /containerd /bin/ ;; esac')
     return host
 
 
 def test_the_runtime_comes_from_the_source_of_the_cluster_for_the_hosts_own_release(plane, without_runtime, prepare):
     host = without_runtime
     plane.write("/etc/apt/keyrings/docker.asc", "a key")
-    line = f"deb [arch={{}} signed-by={plane.root}/etc/apt/keyrings/docker.asc] {DOCKER} {{}} stable\n"
+    line = f"deb [arch={{}} signed-by=/etc/apt/keyrings/docker.asc] {DOCKER} {{}} stable\n"
     plane.write("/etc/apt/sources.list.d/docker.list", line.format("amd64", "bookworm"))
     host.program("dpkg", '[ "$1" != --print-architecture ] || echo arm64')
-    host.program("apt-cache", 'cat "ROOT/offered/$2"; ! grep -qs noble ROOT/etc/apt/sources.list.d/* || echo "| 2.2 |"')
+    host.program("apt-cache", 'cat "/offered/$2"; ! grep -qs noble /etc/apt/sources.list.d/* || echo "| 2.2 |"')
 
     prepare()
 
@@ -239,11 +239,9 @@ def test_without_that_source_the_distributions_runtime_is_installed(without_runt
 
 
 def test_a_runtime_that_is_too_old_is_refused_before_anything_is_installed(without_runtime, prepare):
-    simulated = (
-        'echo "$@" >> ROOT/apt; case "$*" in *--simulate*) echo "Inst containerd (1.4.13~ds1 Debian:11)" ;; esac'
-    )
+    simulated = 'echo "$@" >> /apt; case "$*" in *--simulate*) echo "Inst containerd (1.4.13~ds1 Debian:11)" ;; esac'
     without_runtime.program("apt-get", simulated)
-    without_runtime.program("dpkg", '[ "$1" != --compare-versions ] || exec /usr/bin/dpkg "$@"')
+    without_runtime.program("dpkg", f'[ "$1" != --compare-versions ] || exec {real("dpkg")} "$@"')
 
     done = prepare(check=False)
 
@@ -285,12 +283,12 @@ def test_swap_stays_off_after_a_reboot_and_undo_turns_it_on(host, prepare):
     host.write("/proc/swaps", "Filename Type Size\n/dev/sda3 partition 9\n")
     host.write("/etc/systemd/system/zramswap.service", "a unit")
     host.program("systemctl", 'case "$*" in list-unit-files*) echo "zramswap.service enabled enabled" ;; esac')
-    host.program("swapon", 'echo "$@" > ROOT/on')
+    host.program("swapon", 'echo "$@" > /on')
 
     prepare()
     masked = [host.path(f"/etc/systemd/system/{name}") for name in ("swap.target", "zramswap.service")]
     written = [(file.is_symlink(), file.read_text()) for file in masked]
-    host.run(UNDO, "add-1")
+    host.do(UNDO, "add-1")
 
     assert written == [(False, ""), (False, "")]  # a link to /dev/null would be followed by whoever copies back
     assert not host.path("/etc/systemd/system/swap.target").exists()
@@ -342,7 +340,7 @@ def test_rhel_without_br_netfilter_gets_a_hint_for_its_running_kernel(plane, hos
 
 
 def test_a_host_that_would_switch_forwarding_off_at_the_next_boot_is_refused(host, prepare):
-    host.program("../lib/systemd/systemd-sysctl", "echo 0 > ROOT/proc/sys/${1#--prefix=}")
+    host.program("/usr/lib/systemd/systemd-sysctl", "echo 0 > /proc/sys/${1#--prefix=}")
 
     done = prepare(check=False)
 
@@ -358,14 +356,14 @@ def test_selinux_is_enforced_only_if_the_cluster_enforces_it_and_undo_restores_i
     if cluster:
         plane.program("getenforce", f"echo {cluster}")
     host.program("getenforce", "echo Enforcing")
-    host.program("setenforce", 'printf "$1" >> ROOT/modes')
-    host.program("restorecon", 'echo "$2" >> ROOT/relabelled')
+    host.program("setenforce", 'printf "$1" >> /modes')
+    host.program("restorecon", 'echo "$2" >> /relabelled')
     host.write("/modes")
     host.write("/etc/selinux/config", "SELINUX=enforcing\nSELINUXTYPE=targeted\n")
 
     prepare()
     written = host.read("/etc/selinux/config")
-    host.run(UNDO, "add-1")
+    host.do(UNDO, "add-1")
 
     assert written == f"SELINUX={then or 'enforcing'}\nSELINUXTYPE=targeted\n"
     assert host.read("/modes") == ("01" if then else "")

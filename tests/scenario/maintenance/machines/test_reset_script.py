@@ -1,14 +1,12 @@
-"""What the reset script removes, in a temporary root: everything of this cluster, and nothing else."""
+"""What the reset script removes: everything of this cluster, and nothing else."""
 
 import base64
-import os
-import subprocess
 
 import pytest
 
 from orchestrator.maintenance.machines.remove.steps import RESET
+from tests.fakes.shellhost import ShellHost
 
-PLACES = ("/etc/kubernetes", "/etc/cni", "/var/lib/kubelet", "/var/lib/cni", "/sys/class/net")
 RULES = r"""*nat
 :PREROUTING ACCEPT [0:0]
 :KUBE-SERVICES - [0:0]
@@ -20,41 +18,27 @@ COMMIT
 """
 
 
-class Host:
-    """The directory, with fake binaries that record their arguments."""
-
+class Host(ShellHost):
     def __init__(self, root):
-        self.root = root
-        self.program("kubeadm", 'echo "$@" > ROOT/kubeadm; exit "$(cat ROOT/rc)"')
-        self.program("getent", "printf 'root:x:0:0::ROOT/root:/bin/sh\\nann:x:1:1::ROOT/home/ann:/bin/sh\\n'")
-        self.program("iptables-save", "cat ROOT/rules")
-        self.program("iptables-restore", "cat > ROOT/restored")
+        super().__init__(root)
+        self.program("kubeadm", 'echo "$@" > /kubeadm; exit "$(cat /rc)"')
+        self.program("getent", "printf 'root:x:0:0::/root:/bin/sh\\nann:x:1:1::/home/ann:/bin/sh\\n'")
+        self.program("iptables-save", "cat /rules")
+        self.program("iptables-restore", "cat > /restored")
         self.program("ip6tables-save", "exit 1")  # no IPv6 here
-        self.program("ip", 'echo "$@" >> ROOT/ip')
-        self.program("nft", 'echo "$@" >> ROOT/nft; exit 1')  # no such table
+        self.program("ip", 'echo "$@" >> /ip')
+        self.program("nft", 'echo "$@" >> /nft; exit 1')  # no such table
         self.write("rc", "0")
         self.write("rules", RULES)
         self.write("etc/kubernetes/pki/ca.crt", "this cluster")
         self.write("etc/cni/net.d/10-net.conflist", "{}")
-
-    def program(self, name, text):
-        self.write(f"bin/{name}", f"#!/bin/sh\n{text.replace('ROOT', str(self.root))}\n")
-        (self.root / "bin" / name).chmod(0o755)
-
-    def write(self, path, text):
-        (self.root / path).parent.mkdir(parents=True, exist_ok=True)
-        (self.root / path).write_text(text)
 
     def kubeconfig(self, home, *authorities):
         data = [base64.b64encode(text.encode()).decode() for text in authorities]
         self.write(f"{home}/.kube/config", "".join(f"    certificate-authority-data: {each}\n" for each in data))
 
     def reset(self):
-        script = RESET
-        for place in PLACES:
-            script = script.replace(place, f"{self.root}{place}")
-        environ = {**os.environ, "PATH": f"{self.root}/bin:{os.environ['PATH']}"}
-        return subprocess.run(["sh", "-c", script], env=environ, capture_output=True, timeout=300, check=False)
+        return self.run(RESET)
 
 
 @pytest.fixture

@@ -3,9 +3,10 @@
 import pytest
 
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM
+from orchestrator.maintenance.packages.sources import FILES
 from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE
 from tests.fakes import scripts
-from tests.fakes.rootedhost import RootedHost
+from tests.fakes.shellhost import ShellHost
 
 SERVER, PAUSE, ETCD = (f"registry.k8s.io/{name}" for name in ("kube-apiserver:v1.34.3", "pause:3.10.1", "etcd:3.6.5-0"))
 #: Source: `containerd config dump` of 1.6 and 2.1.
@@ -16,16 +17,16 @@ PULL = scripts.whole("commands/upgrade/try_data/pull_images.sh")
 
 
 def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_PAUSE, crictl=True):
-    host = RootedHost(directory / "host")
+    host = ShellHost(directory / "host")
     host.write("/images", "".join(f"{image}\n" for image in has))
     host.write("/registry", "".join(f"{image}\n" for image in registry))
     host.write("/dump", dump.format(pause=pause))
     host.write("/log")
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml")
-    host.program("containerd", "cat ROOT/dump")
+    host.program("containerd", "cat /dump")
     host.program("kubectl", "echo 'kubernetesVersion: v1.33.4'")
-    host.program("ctr", "cat ROOT/images")
-    host.program("pull", 'echo "$1" >> ROOT/log; grep -xF "$1" ROOT/registry >> ROOT/images')
+    host.program("ctr", "cat /images")
+    host.program("pull", 'echo "$1" >> /log; grep -xF "$1" /registry >> /images')
     if crictl:
         host.program("crictl", 'pull "$6"')
     host.program(
@@ -33,7 +34,7 @@ def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_P
         f"""case $* in
           "config images list"*) printf '%s\\n' {SERVER} {PAUSE} {ETCD} ;;
           "config images pull"*) pull {SERVER} && pull {PAUSE} && pull {ETCD} ;;
-          upgrade*) echo "$*" >> ROOT/log ;;
+          upgrade*) echo "$*" >> /log ;;
         esac""",
     )
     return host
@@ -42,7 +43,17 @@ def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_P
 def test_only_missing_images_are_pulled(tmp_path):
     host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
 
-    host.run(PULL, "v1.34.3")
+    host.do(PULL, "v1.34.3")
+
+    assert host.read("/log").split() == [ETCD]
+
+
+def test_images_are_prefetched_with_the_staged_kubeadm(tmp_path):
+    host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
+    host.write("/usr/bin/.orchestrator/v1.34.3/kubeadm", host.read("/usr/bin/kubeadm"), 0o755)
+    host.program("kubeadm", "exit 1")
+
+    host.do(FILES.script("prefetch"), "1.34", "v1.34.3", "yes")
 
     assert host.read("/log").split() == [ETCD]
 
@@ -51,7 +62,7 @@ def test_only_missing_images_are_pulled(tmp_path):
 def test_pause_image_that_containerd_does_not_use_needs_no_registry(tmp_path, dump, crictl):
     host = make_host(tmp_path, has=[SERVER, ETCD], dump=dump, crictl=crictl)
 
-    host.run(PULL, "v1.34.3")
+    host.do(PULL, "v1.34.3")
 
     assert host.read("/log") == ""
 
@@ -61,7 +72,7 @@ def test_pause_image_that_containerd_does_not_use_needs_no_registry(tmp_path, du
 def test_failed_pull_of_pause_counts_only_if_containerd_uses_it(tmp_path, crictl, pause, succeeds):
     host = make_host(tmp_path, has=[ETCD], registry=[SERVER], pause=pause, crictl=crictl)
 
-    done = host.run(PULL, "v1.34.3", check=False)
+    done = host.run(PULL, "v1.34.3")
 
     assert (done.returncode == 0) is succeeds
     assert SERVER in host.read("/images")
@@ -74,7 +85,7 @@ def test_failed_pull_of_pause_counts_only_if_containerd_uses_it(tmp_path, crictl
 def test_kubeadm_ignores_its_pause_checks_only_if_nothing_else_is_missing(tmp_path, has, ignored):
     host = make_host(tmp_path, has=has)
 
-    host.run(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node")
+    host.do(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node")
 
     assert host.read("/log").split() == ["upgrade", "node", *ignored]
 
@@ -84,8 +95,8 @@ def test_kubeadm_ignores_its_pause_checks_only_if_nothing_else_is_missing(tmp_pa
 )
 def test_import_bypasses_the_transfer_service_where_ctr_has_one(tmp_path, dump, usage, flags):
     host = make_host(tmp_path, dump=dump)
-    host.program("ctr", f'case $* in *--help) echo "   {usage}" ;; *) echo "$*" >> ROOT/log ;; esac')
+    host.program("ctr", f'case $* in *--help) echo "   {usage}" ;; *) echo "$*" >> /log ;; esac')
 
-    host.run(IMPORT_IMAGE, SERVER)
+    host.do(IMPORT_IMAGE, SERVER)
 
     assert host.read("/log") == f"--namespace k8s.io images import {flags}--snapshotter=native -\n"

@@ -1,8 +1,6 @@
-"""Staging, switching and rolling back unpackaged binaries, with the real scripts in a local directory."""
+"""Staging, switching and rolling back unpackaged binaries, with the real scripts."""
 
 import hashlib
-import os
-import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -11,16 +9,17 @@ from orchestrator.cluster.facts.host import parse_host
 from orchestrator.engine.plan import Blocked, Done, Needed, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
-from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.packages.sources import FILES, INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.staging_steps import StageFiles
-from tests.fakes import hosts, scripts
+from tests.fakes import scripts
+from tests.fakes.shellhost import ShellHost
 
 OLD, NEW, NEWER = "v1.36.3", "v1.37.2", "v1.38.1"
 RUN = SimpleNamespace(run="run-1", guard=lambda: None)
 CTR = """case "$4" in
-  ls) cat {0}/images ;;
-  import) cat >> {0}/images ;;
-  tag) echo "$7" >> {0}/images ;;
+  ls) cat /images ;;
+  import) cat >> /images ;;
+  tag) echo "$7" >> /images ;;
 esac"""
 
 
@@ -31,25 +30,18 @@ def write(path, code):
     return path
 
 
-class PlainHost:
-    """A host whose kubelet's unit starts `opt/kubelet`, and the writer that reaches it."""
+class PlainHost(ShellHost):
+    """A host whose kubelet's unit starts `/opt/kubelet`, and the writer that reaches it."""
 
     def __init__(self, root):
-        self.root, self.kubelet = root, write(root / "opt/kubelet", f"echo Kubernetes {OLD}")
-        write(
-            root / "bin/systemctl", f'echo "{{ path={self.kubelet} ; argv[]={self.kubelet} }}"; echo "$*" >> {root}/log'
-        )
-        write(root / "bin/ctr", CTR.format(root))
-        (root / "images").touch()
+        super().__init__(root)
+        self.kubelet = self.program("/opt/kubelet", f"echo Kubernetes {OLD}")
+        self.program("systemctl", 'echo "{ path=/opt/kubelet ; argv[]=/opt/kubelet }"')
+        self.program("ctr", CTR)
+        self.write("/images")
 
     def host(self, _):
-        return hosts.local()
-
-    def ask(self, _, query, *words):
-        return self.run(query.script, *words).stdout
-
-    def run(self, script, *words):
-        return subprocess.run(["sh", "-c", script, "sh", *words], capture_output=True, text=True, check=False)
+        return self.machine()
 
     def file(self, version, says=None):
         path = write(self.root / "here" / version / "kubelet", f"echo Kubernetes {says or version}")
@@ -64,12 +56,10 @@ class PlainHost:
         return action.decide(now, step, {}), action.decide(action.probe(self, step), step, {})
 
     def install(self, version):
-        return self.run(FILES.install(), "", "", f"kubelet={version[1:]}-*")
+        return self.run(FILES.install(INSTALL_AND_RESTART), "", "", f"kubelet={version[1:]}-*")
 
     def facts(self):
-        return parse_host(
-            "n1", self.run(scripts.whole("maintenance/packages/files/installed.sh") + "installed_by_files").stdout
-        )
+        return parse_host("n1", self.do(scripts.using("cluster/facts/files/installed.sh", "installed_by_files")))
 
     @property
     def version(self):
@@ -77,8 +67,7 @@ class PlainHost:
 
 
 @pytest.fixture
-def host(tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
+def host(tmp_path):
     return PlainHost(tmp_path)
 
 
@@ -89,7 +78,7 @@ def test_binary_is_staged_then_switched_and_can_be_rolled_back(host):
     assert [host.install(NEW).returncode for _ in range(2)] == [0, 0]
     assert host.version == NEW
     assert host.facts().spare_programs == {("kubelet", OLD), ("kubelet", NEW)}
-    assert "restart kubelet\n" in (host.root / "log").read_text()
+    assert "systemctl restart kubelet" in host.calls()
 
     assert host.install(OLD).returncode == 0
     assert host.version == OLD
@@ -108,7 +97,7 @@ def test_only_the_previous_binary_is_kept_and_its_mode_stays(host):
 
 def test_the_target_of_a_link_keeps_its_version(host):
     target = host.kubelet.rename(host.root / "kubelet-1.36")
-    host.kubelet.symlink_to(target)
+    host.kubelet.symlink_to("/kubelet-1.36")
     host.stage(host.file(NEW))
 
     host.install(NEW)
@@ -123,7 +112,7 @@ def test_a_version_that_is_not_on_the_host_changes_nothing(host):
 
     assert (done.returncode, host.version) == (1, OLD)
     assert f"kubelet {NEW}" in done.stderr
-    assert "restart" not in (host.root / "log").read_text()
+    assert "systemctl restart kubelet" not in host.calls()
 
 
 @pytest.mark.parametrize(("says", "why"), [(NEWER, NEWER), ("nothing", "run")])

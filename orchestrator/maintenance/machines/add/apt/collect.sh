@@ -1,29 +1,32 @@
-# shellcheck disable=SC2154 # a part of ../collect_settings.sh
-# The apt sources of Kubernetes and of the runtime, with their keys.
-. ./maintenance/packages/apt/sources.sh
-# `keep NAME MINOR` writes the entries of `$known` into files called NAME. One may have a password.
-keep() {
+# shellcheck disable=SC2154  # collect_settings.sh sets `dir` and `runtime`
+# `collect_apt_sources MINOR` copies the apt sources of Kubernetes and of the runtime, with their keys.
+. ./cluster/facts/apt/sources.sh
+# `keep_apt_sources NAME MINOR` writes the entries of `$known` into files called NAME. One may have a password.
+keep_apt_sources() {
   for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
     kept=$dir/$1/$1.${file##*.}
     [ -e "$kept" ] || { : > "$kept"; chmod --reference="$file" "$kept"; }
-    { in_sources only "$2" "$file"; echo; } >> "$kept"
+    { in_apt_sources only "$2" "$file"; echo; } >> "$kept"
   done
 }
-keep kubernetes "$1"
-# The runtime's package may come from a repository other than the distribution's, which each host already has.
-own=$(offering base-files) uris=
-for uri in $(offering "$runtime"); do case "$own" in *" $uri "*) ;; *) uris="$uris $uri " ;; esac; done
-how=apt known=
-[ -z "$uris" ] || known=$(in_sources told "" $files)
-keep containerd ""
-# Source: sources.list(5), Signed-By: files or fingerprints, separated by commas or spaces. Without it, all keys that
-# apt trusts count. Those of the distribution come with a package.
-for key in $(cat "$dir"/kubernetes/* "$dir"/containerd/* 2> /dev/null |
-  sed -n 's/.*[Ss]igned-[Bb]y[=:] *\([^]]*\).*/\1/p' | tr ', ' '\n\n'); do
-  case $key in /*) copy keys "$key" ;; esac
-done
-if grep -L -i -s signed-by "$dir"/kubernetes/* "$dir"/containerd/* | grep -q .; then
-  for key in /etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*; do
-    dpkg-query -S "$key" > /dev/null 2>&1 || copy keys "$key"
+collect_apt_sources() {
+  find_apt_sources
+  keep_apt_sources kubernetes "$1"
+  # The runtime's package may come from a repository other than the distribution's, which each host already has.
+  own=$(offering base-files) uris=
+  for uri in $(offering "$runtime"); do case "$own" in *" $uri "*) ;; *) uris="$uris $uri " ;; esac; done
+  how=apt known=
+  [ -z "$uris" ] || known=$(in_apt_sources told "" $files)
+  keep_apt_sources containerd ""
+  # Source: sources.list(5), Signed-By: files or fingerprints, separated by commas or spaces. Without it, all keys that
+  # apt trusts count. Those of the distribution come with a package.
+  for key in $(cat "$dir"/kubernetes/* "$dir"/containerd/* 2> /dev/null |
+    sed -n 's/.*[Ss]igned-[Bb]y[=:] *\([^]]*\).*/\1/p' | tr ', ' '\n\n'); do
+    case $key in /*) copy keys "$key" ;; esac
   done
-fi
+  if grep -L -i -s signed-by "$dir"/kubernetes/* "$dir"/containerd/* | grep -q .; then
+    for key in /etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*; do
+      dpkg-query -S "$key" > /dev/null 2>&1 || copy keys "$key"
+    done
+  fi
+}

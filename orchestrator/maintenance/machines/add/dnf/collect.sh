@@ -1,25 +1,28 @@
-# shellcheck disable=SC2154 # a part of ../collect_settings.sh
-# The repositories of Kubernetes and of the runtime, with their keys. A file may have a password.
+# shellcheck disable=SC2154  # collect_settings.sh sets `dir` and `runtime`
+# `collect_repositories MINOR` copies those of Kubernetes and of the runtime, with their keys. A file may have a password.
 # The distribution's come with a package, and redhat.repo belongs to one host's subscription: each host has its own.
-. ./maintenance/packages/dnf/sources.sh
-mkdir "$dir/dnf" "$dir/dnf/keys"
-# `keep NAME MINOR` writes the sections of `$known` into NAME.repo, and copies the files that they name.
-keep() {
+. ./cluster/facts/dnf/sources.sh
+# `keep_repositories NAME MINOR` writes the sections of `$known` into NAME.repo, and copies the files that they name.
+keep_repositories() {
   for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
     [ "${file##*/}" != redhat.repo ] && [ -z "$(package_of "$file")" ] || continue
     kept=$dir/dnf/$1.repo
     [ -e "$kept" ] || { : > "$kept"; chmod --reference="$file" "$kept"; }
-    { in_sources only "$2" "$file"; echo; } >> "$kept"
+    { in_dnf_sources only "$2" "$file"; echo; } >> "$kept"
   done
   [ -e "$dir/dnf/$1.repo" ] || return 0
   for key in $(setting 'gpgkey|sslcacert' "$2"); do
     case ${key#file://} in /*) [ -n "$(package_of "${key#file://}")" ] || copy dnf/keys "${key#file://}" ;; esac
   done
 }
-keep kubernetes "$1"
-if [ -n "$runtime" ]; then
-  offering() { despite_others -q "$@" repoquery --available --qf '%{repoid}\n' "$runtime" 2> /dev/null | grep .; }
-  how=dnf ids=" $({ offering -C || offering --setopt=timeout=10; } | sort -u | tr '\n' ' ')"
-  known=$(in_sources told "" $files)
-  keep containerd ""
-fi
+repositories_with_runtime() { despite_others -q "$@" repoquery --available --qf '%{repoid}\n' "$runtime" 2> /dev/null | grep .; }
+collect_repositories() {
+  find_dnf_sources
+  mkdir "$dir/dnf" "$dir/dnf/keys"
+  keep_repositories kubernetes "$1"
+  if [ -n "$runtime" ]; then
+    how=dnf ids=" $({ repositories_with_runtime -C || repositories_with_runtime --setopt=timeout=10; } | sort -u | tr '\n' ' ')"
+    known=$(in_dnf_sources told "" $files)
+    keep_repositories containerd ""
+  fi
+}

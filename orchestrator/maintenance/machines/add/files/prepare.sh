@@ -1,11 +1,12 @@
-# shellcheck disable=SC2154 # a part of ../prepare.sh
 # Prepare for binaries without packages: write the kubelet's unit, from which `programs/files` learns where they belong,
 # and copy the standard CNI plugins from the control plane node, if the architecture matches.
 # Source: Kubernetes' documentation, "Installing kubeadm", "Without a package manager"; the units of kubernetes/release.
-place=/usr/bin
-[ -w "$place" ] || place=/opt/bin
-for name in kubeadm kubelet kubectl; do save "$(command -v "$name" || echo "$place/$name")"; done
-cat > "$cluster/unit" << END
+. ./maintenance/machines/add/machine.sh
+prepare_for_binaries() {
+  place=/usr/bin
+  [ -w "$place" ] || place=/opt/bin
+  for name in kubeadm kubelet kubectl; do save "$(command -v "$name" || echo "$place/$name")"; done
+  cat > "$cluster/unit" << END
 [Unit]
 Description=kubelet: The Kubernetes Node Agent
 Wants=network-online.target
@@ -25,10 +26,11 @@ RestartSec=10
 [Install]
 WantedBy=multi-user.target
 END
-put "$cluster/unit" /etc/systemd/system/kubelet.service
-if [ -d "$cluster/$(uname -m)" ]; then
-  (cd "$cluster/$(uname -m)" && find . -type f) | while read -r file; do
-    [ -e "${file#.}" ] || put "$cluster/$(uname -m)/$file" "${file#.}"
-  done
-fi
-echo "$release" > "$added/release"
+  put "$cluster/unit" /etc/systemd/system/kubelet.service
+  if [ -d "$cluster/$(uname -m)" ]; then
+    (cd "$cluster/$(uname -m)" && find . -type f) | while read -r file; do
+      [ -e "${file#.}" ] || put "$cluster/$(uname -m)/$file" "${file#.}"
+    done
+  fi
+  echo "$1" > "$added/release"
+}

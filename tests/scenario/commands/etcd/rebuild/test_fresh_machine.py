@@ -1,10 +1,9 @@
 """How a machine that is in use is detected, before a control plane node is rebuilt on it."""
 
-import subprocess
-
 import pytest
 
 from tests.fakes import scripts
+from tests.fakes.shellhost import ShellHost
 
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
 
@@ -21,13 +20,7 @@ HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrn
     ],
 )  # fmt: skip
 def test_listening_control_plane_port_marks_the_machine_as_in_use(tmp_path, table, line, said):
-    (tmp_path / "net").mkdir()
-    (tmp_path / "net" / table).write_text(f"{HEAD}{line}\n")
-    script = scripts.whole("maintenance/components/occupied.sh")
-    for place in ("/proc", "/etc", "/var"):
-        script = script.replace(f"{place}/", f"{tmp_path}/")
+    host = ShellHost(tmp_path)
+    host.write(f"/proc/net/{table}", f"{HEAD}{line}\n")
 
-    argv = ["sh", "-euc", f"{script}occupied {tmp_path}/etcd"]
-    done = subprocess.run(argv, capture_output=True, text=True, check=True)
-
-    assert done.stdout == said
+    assert host.do(scripts.using("maintenance/components/occupied.sh", "set -eu; occupied /var/lib/etcd")) == said

@@ -20,6 +20,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.operations import App
+from orchestrator.shell import command_line
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
 from tests.fakes.prerequisites import prerequisites
@@ -211,12 +212,6 @@ def test_cleanup_deletes_the_old_data_and_the_copy_of_the_manifest(world, plan):
 
 # ---- scripts that are killed in their middle ------------------------------------------------------------------------
 
-_DIES = r"""
-n=$(($(cat COUNT 2> /dev/null || echo 0) + 1)); echo $n > COUNT
-[ $n != AT ] || kill -9 $PPID
-exec REAL "$@"
-"""
-
 
 @pytest.mark.matrix
 @pytest.mark.parametrize(
@@ -224,27 +219,27 @@ exec REAL "$@"
     sample([(at, mounted) for at in range(1, 7) for mounted in (False, True)], kind=lambda p: p[0] // 2),
 )
 def test_script_killed_at_any_call_can_be_repeated(world, plan, at, mounted):
-    site, count = world.site, world.site.root / "count"
+    site = world.site
     if mounted:
-        (site.root / "mounted").touch()
+        site.shell.program("mountpoint")
         site.write("/var/lib/etcd/more", "more")
-    for name in ("mv", "mkdir", "chown", "chmod", "rmdir", "cp"):
-        text = _DIES.replace("COUNT", str(count)).replace("AT", str(at)).replace("REAL", f"/bin/{name}")
-        site.program(name, text)
     host = site.host_of(site.machines[LOST], Life())
-    for script, words in ((actions.StopMember.shell, ["hand", "etcd"]), (actions.SetDataAside.shell, [])):
-        argv = ["sh", "-c", script, "sh", "replace-1", "/var/lib/etcd", "", "", *words]
-        while host.run(argv, timeout_s=30.0).rc != 0:
-            assert int(count.read_text()) == at
+
+    def repeat_if_killed(action, *words):
+        argv = command_line(action.shell, ["replace-1", "/var/lib/etcd", "", "", *words])
+        site.shell.kill_at(at)
+        host.run(argv, timeout_s=30.0)
+        site.shell.heal()
+        assert host.run(argv, timeout_s=30.0).rc == 0
+
+    repeat_if_killed(actions.StopMember, "hand", "etcd")
+    repeat_if_killed(actions.SetDataAside)
     assert not site.at("/var/lib/etcd/member").exists()
     before = site.at("/var/lib/etcd/.before-replace-1" if mounted else "/var/lib/etcd.before-replace-1")
     assert (before / "member/snap/db").read_text() == "old"
 
-    count.unlink()
-    for script, words in ((actions.PutMemberDataBack.shell, []), (actions.ReturnStaticPods.shell, ["etcd"])):
-        argv = ["sh", "-c", script, "sh", "replace-1", "/var/lib/etcd", "", "", *words]
-        while host.run(argv, timeout_s=30.0).rc != 0:
-            assert int(count.read_text()) == at
+    repeat_if_killed(actions.PutMemberDataBack)
+    repeat_if_killed(actions.ReturnStaticPods, "etcd")
     assert found_again(world)
 
 

@@ -1,11 +1,11 @@
-"""What the restore steps do on a host: the real scripts, in a temporary root, killed at every call."""
+"""What the restore steps do on a host: the real scripts, killed at every call."""
 
 import fcntl
 import stat
-from pathlib import Path
 
 import pytest
 
+from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.commands.etcd.restore.steps import (
     FetchOldData,
@@ -20,8 +20,8 @@ from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, FactUnreadable, HostError
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
+from tests.fakes.controlplanehost import DATA, MOST, ControlPlaneHost
 from tests.fakes.matrix import sample, variants
-from tests.fakes.restorehost import MANIFEST, MOST, STATIC, RestoreHost
 from tests.fakes.restores import restore_plan
 from tests.fakes.time import FakeClock
 
@@ -42,7 +42,7 @@ class Restored:
     """A host, and the plan of a restore of it."""
 
     def __init__(self, directory, *, mount=False, target="", hears=False):
-        self.host = RestoreHost(directory, mount=mount)
+        self.host = ControlPlaneHost(directory, mount=mount)
         self.target = target
         (self.host.kept / "staging").mkdir(parents=True)
         (self.host.kept / "staging/x.db").write_bytes(b"new")
@@ -102,7 +102,7 @@ class Restored:
         text = (self.host.manifests / "etcd.yaml").read_text()
         path = next(line for line in text.splitlines() if "--data-dir=" in line).partition("=")[2]
         assert path in text.split("volumes:\n")[1]
-        return Path(path) / "member/snap/db"
+        return self.host.path(path) / "member/snap/db"
 
 
 def applying(step):
@@ -245,14 +245,13 @@ def test_new_path_changes_exactly_three_lines_of_the_manifest(tmp_path):
 
     host = restored.host
     there = (host.manifests / "etcd.yaml").read_text()
-    new = f"{host.root}{TARGET}"
     assert there.splitlines() == [
-        line.replace(str(host.data), new)
-        if line.strip() in {f"- --data-dir={host.data}", f"- mountPath: {host.data}", f"path: {host.data}"}
+        line.replace(DATA, TARGET)
+        if line.strip() in {f"- --data-dir={DATA}", f"- mountPath: {DATA}", f"path: {DATA}"}
         else line
         for line in host.manifest.splitlines()
     ]
-    assert there.count(new) == 3
+    assert there.count(TARGET) == 3
     assert stat.S_IMODE((host.manifests / "etcd.yaml").stat().st_mode) == 0o600
     kept = host.root / f"etc/kubernetes/etcd.yaml.before-{PLAN}"
     assert kept.read_text() == host.manifest
@@ -260,7 +259,7 @@ def test_new_path_changes_exactly_three_lines_of_the_manifest(tmp_path):
 
 def test_unexpected_manifest_fails_before_anything_is_stopped(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
-    text = MANIFEST.format(data=restored.host.data, pki="/pki").replace(f"- mountPath: {restored.host.data}", "- x: y")
+    text = restored.host.manifest.replace(f"- mountPath: {DATA}", "- x: y")
     (restored.host.manifests / "etcd.yaml").write_text(text)
 
     with pytest.raises(CommandFailed, match=r"etcd\.yaml"):
@@ -348,7 +347,7 @@ def test_missing_staged_snapshot_fails_the_step(restored):
 
 def test_truncated_output_is_an_error(tmp_path):
     restored = Restored(tmp_path)
-    (restored.host.root / "bin/mountpoint").write_text("#!/bin/sh\nkill -9 $PPID\n")
+    restored.host.program("mountpoint", "kill -9 $PPID")
 
     with pytest.raises((FactUnreadable, CommandFailed)):
         restored.decide(restored.steps("restore.stage")[0])
@@ -361,7 +360,7 @@ def test_process_that_does_not_stop_is_killed(tmp_path, name):
 
     restored.do(s for s in restored.steps("restore.swap") if s.action in ("restore.stage", "restore.stop"))
 
-    assert (restored.host.root / "run/killed").exists()
+    assert f"kill -KILL {name}" in restored.host.calls()
 
 
 @pytest.mark.parametrize(("name", "restarted"), [("etcd", True), ("coredns", False)])
@@ -378,8 +377,7 @@ def test_kubelet_in_back_off_for_the_component_is_restarted_once(tmp_path, name,
         with pytest.raises(CommandFailed, match=r"etcd .*not start"):
             restored.apply(start)
 
-    changes = [command for command in restored.host.told[told:] if not command.startswith("show ")]
-    assert changes == ["start kubelet", *(["restart kubelet"] if restarted else [])]
+    assert restored.host.told[told:] == ["start kubelet", *(["restart kubelet"] if restarted else [])]
 
 
 def test_kubelet_is_stopped_so_that_it_cannot_restart_static_pods(tmp_path):
@@ -508,7 +506,6 @@ def leftovers(restored):
 
 
 def _names(restored):
-    """Return the tree with paths relative to the root, without the plan's own directory, which another step deletes."""
-    root, own = str(restored.host.root), f"var/lib/orchestrator/{PLAN}"
-    found = restored.host.tree()
-    return {name: text and text.replace(root, "") for name, text in found.items() if not name.startswith(own)}
+    """Return the tree without the plan's own directory, which another step deletes."""
+    own = f"var/lib/orchestrator/{PLAN}"
+    return {name: text for name, text in restored.host.tree().items() if not name.startswith(own)}

@@ -1,0 +1,32 @@
+# Like apt/sources.sh, for the sections of dnf's `.repo` files. `setting KEY MINOR` prints the words of a
+# setting of these sections; KEY is a regular expression. The mode `held` is `all` with an `exclude=` for the packages.
+# Source: dnf.conf(5): a value continues on lines that begin with a space. Kubernetes documentation, "Changing The
+# Kubernetes Package Repository": the minor is in `baseurl` and in `gpgkey`.
+. ./cluster/facts/minors.sh
+. ./cluster/facts/dnf/dnf.sh
+sections='
+. ./cluster/facts/dnf/sources.awk
+'
+in_dnf_sources() {
+  mode=$1 to=$2; shift 2
+  awk -v mode="$mode" -v to="$to" -v how="$how" -v ids="$ids" "$minors$sections" "$@" < /dev/null
+}
+setting() { in_dnf_sources "^($1)\$" "${2:-}" $files; }
+repository_ids() { echo "$known" | sed -n 's/^ \[\([^]]*\)\].*/\1/p'; }
+# `despite_others ARGUMENT…` is `unheld`, and only the Kubernetes repositories must be reachable.
+# Source: dnf.conf(5): a repository's own setting overrides the global one.
+despite_others() {
+  unheld --setopt='*.skip_if_unavailable=1' $(repository_ids | sed 's/.*/--setopt=&.skip_if_unavailable=0/') "$@"
+}
+find_dnf_sources() {
+  files='' ids='' known=''
+  for file in /etc/yum.repos.d/*.repo; do
+    if [ -f "$file" ]; then files="$files $file"; fi
+  done
+  for how in layout name dnf; do
+    if [ "$how" = dnf ]; then ids=" $(despite_others -q -C repoquery --qf '%{repoid} ' kubeadm 2> /dev/null | tr '\n' ' ')"; fi
+    known=$(in_dnf_sources told "" $files)
+    [ -z "$known" ] || return 0
+  done
+  known=$(grep -l -i -E '/core(:|%3a)?/[a-z_]+(:|%3a)?/v[0-9]|kubernetes-el[0-9]' /dev/null $files | sed 's/^/@@unused /')
+}

@@ -1,0 +1,14 @@
+# Describe unpackaged binaries in the same format as dpkg's packages.
+. ./cluster/facts/frame.sh
+. ./cluster/facts/files/places.sh
+installed_by_files() {
+  for name in kubeadm kubelet kubectl; do
+    path=$(place_of "$name") && version=$(version_of "$path")
+    [ -n "$version" ] || continue
+    heading installed; printf '%s\t%s\tinstall ok installed\n' "$name" "${version#v}" | body
+    [ -w "${path%/*}" ] || heading readonly "$path"
+    for file in "${path%/*}"/.orchestrator/*/"$name"; do
+      if [ -f "$file" ]; then file=${file%/*}; heading spare "$name" "${file##*/}"; fi
+    done
+  done
+}

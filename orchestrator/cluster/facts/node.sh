@@ -1,0 +1,30 @@
+# `describe_node` reports versions, manifests and processes. It sets `exe` to the binary of the running kubelet.
+. ./cluster/facts/frame.sh
+. ./cluster/facts/processes.sh
+. ./cluster/facts/layout.sh
+. ./cluster/facts/stray_manifests.sh
+describe_node() {
+  ask boot cat /proc/sys/kernel/random/boot_id
+  ask left ls /var/lib/orchestrator
+  ask os sh -c '. /etc/os-release; echo "$PRETTY_NAME"'
+  ask architecture uname -m
+  ask server sed -n 's/^ *server: *//p' /etc/kubernetes/kubelet.conf
+  ask kubeadm kubeadm version -o short
+  ask kubelet kubelet --version
+  pid=$(systemctl show kubelet --property=MainPID --value 2>/dev/null)
+  if [ "${pid:-0}" != 0 ] && exe=$(readlink "/proc/$pid/exe"); then
+    heading running "$exe"; "/proc/$pid/exe" --version 2>/dev/null | body
+    ask arguments tr '\0' '\n' < "/proc/$pid/cmdline"
+  fi
+  for file in /etc/kubernetes/manifests/*.yaml; do
+    if [ -f "$file" ]; then heading manifest "$file"; body < "$file"; fi
+  done
+  for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+    [ -f "/etc/kubernetes/manifests/$name.yaml" ] || [ -z "$(services "$name")" ] || heading service "$name"
+    stray_manifests "$name" | while read -r file; do heading stray "$file"; done
+    for pid in $(pids_of "$name"); do
+      program=$(readlink "/proc/$pid/exe")
+      heading component "$name" "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
+    done
+  done
+}

@@ -1,0 +1,58 @@
+# Start an etcd on the snapshot that copy.sh describes, and run a command while it is up.
+# It has the snapshot's minor version. It serves every Secret, so it listens on sockets in a directory that
+# only root can enter. It has the lowest priority, and a memory limit in proportion to the database. etcd exits with the
+# shell, even if the shell is killed. The next drill then removes the directory, because nobody holds its lock. The
+# shell gets SIGPIPE if the client is gone.
+# Source: for URLs `unix://HOST:PORT`, etcd listens on Unix sockets of that name in its working directory.
+# Source: `etcdutl snapshot restore` checks the checksum of the snapshot.
+# Source: etcd 3.5 waits for its election timeout, one second by default, even as the only member.
+# Source: setpriv(1), `--pdeathsig`: the signal for a process whose parent exits. The setting survives execve(2).
+. ./at_exit.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/layout.sh
+. ./maintenance/etcd/member_tools.sh
+. ./maintenance/backups/drill/copy.sh
+set -u
+umask 077
+unset ETCDCTL_API
+etcd=
+at_exit 'kill_server "$etcd"; cd /; unmount_images; rm -rf -- "$dir"'
+cd "$dir" || exit
+if command -v flock > /dev/null; then
+  exec 9< "$dir"; flock -n 9
+  find "$(dirname -- "$dir")" -mindepth 1 -maxdepth 1 -type d -name 'served-*' -mmin +60 \
+    -exec flock -n '{}' rm -rf -- '{}' ';'
+fi
+if [ -n "$programs" ]; then
+  restore_tool=$(echo "$programs" | tr : '\n' | while read -r at; do bundled_restore_tool "$at"; done | sed 1q)
+else
+  mount_member_image; find_member_restore_tool
+fi
+for name in etcd etcdctl etcdutl; do
+  if [ "$name" = etcdutl ]; then program=${restore_tool:-$(command -v etcdutl)}; else program=$(place_of "$name"); fi
+  [ -n "$program" ] || { heading missing "$name"; exit 0; }
+  cp "$program" "$dir/$name" || exit
+done
+heading version; ./etcd --version | body
+heading tool; ./etcdutl version | body
+skip=; [ "$trailer" = yes ] || skip=--skip-hash-check
+heading began; clock | body
+nice -n 19 ./etcdutl snapshot restore snapshot.db --data-dir data --name drill \
+  --initial-cluster drill=http://127.0.0.1:2 \
+  --initial-advertise-peer-urls http://127.0.0.1:2 --initial-cluster-token "drill-$$" $skip > said 2>&1 ||
+  { heading failed restore; tail -n 5 said | body; exit 0; }
+rm -f snapshot.db
+heading restored; clock | body
+$(limited "$memory") ./etcd --name drill --data-dir data --listen-client-urls unix://127.0.0.1:1 \
+  --advertise-client-urls unix://127.0.0.1:1 --listen-peer-urls unix://127.0.0.1:2 \
+  --initial-advertise-peer-urls http://127.0.0.1:2 --listen-metrics-urls unix://127.0.0.1:3 \
+  --quota-backend-bytes "$memory" --heartbeat-interval 20 --election-timeout 100 --log-level error > log 2>&1 &
+etcd=$!
+n=0
+until ask_copy --command-timeout=1s endpoint health > /dev/null 2>&1; do
+  n=$((n + 1))
+  if [ "$n" -ge 240 ] || ! kill -0 "$etcd" 2> /dev/null; then heading failed start; tail -n 5 log | body; exit 0; fi
+  sleep 0.25
+done
+heading started; clock | body
+$(tied) "$@"

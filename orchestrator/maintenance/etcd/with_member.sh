@@ -1,0 +1,60 @@
+# Find the cluster's etcd member on this host, then run a command. member.sh reads the result from the environment.
+#
+# The member is the static pod's process. If there is no such process and no manifest, it is the service that this
+# host's API server lists in `--etcd-servers`; without an API server, the service on etcd's default port is preferred.
+# An application may also run an etcd here, and Kubespray runs a second one for events.
+. ./maintenance/etcd/member.sh
+. ./maintenance/etcd/units.sh
+set -u
+use_process() {
+  pid=$1 root=/proc/$1/root arguments=$(lines_of "$1" cmdline) variables=$(lines_of "$1" environ)
+  settings=$(given config-file)
+}
+find_server_words() (
+  if static kube-apiserver; then
+    cat /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/orchestrator-*/kube-apiserver.yaml 2> /dev/null |
+      sed -n 's/^ *- "\{0,1\}\(--[^" ]*\)"\{0,1\} *$/\1/p'
+  elif process=$(serving_process) && [ -n "$process" ]; then lines_of "$process" cmdline
+  else for found in $(units_of kube-apiserver | sed 1q); do
+    program_of "$found"; unit_words "$found" | sed -n 's/^arg //p'
+  done
+  fi
+)
+serves() {
+  listens=$(flag listen-client-urls)
+  echo "${listens:-http://localhost:2379},$(flag advertise-client-urls)" | tr , '\n' | loopback | grep -q "$@"
+}
+# `find_service WORDS…` selects the first service whose client URL matches these grep(1) arguments.
+find_service() {
+  for process in $(services etcd); do
+    use_process "$process"
+    serves "$@" || continue
+    service=$(unit_of_process "$pid" etcd) home=$(dirname -- "$(readlink "/proc/$pid/exe")")
+    return 0
+  done
+  pid='' root=''
+  for service in $(units_of etcd); do
+    # A shell's argument contains the quotes and semicolons of the commands in it.
+    arguments=$(unit_words "$service" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' ' '\n')
+    variables=$(unit_words "$service" | sed -n 's/^env //p'); settings=$(given config-file)
+    # Skip a unit that a package installed but nobody configured.
+    [ -n "$wanted$(flag advertise-client-urls)" ] && serves "$@" || continue
+    home=$(printf '%s\n' "$(program_of "$service")" "$arguments" | grep -E '(^|/)etcd$' | sed 1q)
+    home=$(dirname -- "$(readlink -m -- "$(command -v "$home" || echo "$home")")")
+    return 0
+  done
+  service='' settings='' arguments='' variables=''
+  return 1
+}
+server_words=$(find_server_words)
+for process in $(pids_of etcd | tail -n 1); do use_process "$process"; done
+if [ -z "$pid" ] && ! static etcd; then
+  wanted=$(server etcd-servers | tr , '\n' | loopback)
+  if [ -n "$wanted" ]; then find_service -x -F -e "$wanted" || true
+  else find_service -e ':2379$' || find_service -e '^http' || true
+  fi
+fi
+export ORCHESTRATOR_MEMBER_PID="$pid" ORCHESTRATOR_MEMBER_ROOT="$root" ORCHESTRATOR_MEMBER_SETTINGS="$settings"
+export ORCHESTRATOR_MEMBER_SERVICE="$service" ORCHESTRATOR_MEMBER_HOME="$home" ORCHESTRATOR_SERVER_WORDS="$server_words"
+export ORCHESTRATOR_MEMBER_ARGUMENTS="$arguments" ORCHESTRATOR_MEMBER_VARIABLES="$variables"
+exec "$@"

@@ -1,0 +1,63 @@
+"""Restarting components with new certificates, and publishing CAs: the real scripts."""
+
+import json
+
+import pytest
+
+from tests.fakes.controlplanehost import ControlPlaneHost
+
+PENDING = "/run/orchestrator-certificates"
+ORDER = ["kube-controller-manager", "kube-scheduler", "kube-apiserver", "etcd"]
+
+
+@pytest.fixture
+def host(tmp_path):
+    made = ControlPlaneHost(tmp_path)
+    made.write("/etc/kubernetes/manifests/kube-apiserver.yaml", "    - --advertise-address=198.18.0.1\n")
+    made.program("kubectl")
+    made.write(PENDING)
+    return made
+
+
+def restart(host, *spare):
+    return host.invoke("commands/certificates/restart.sh", service="", steady_s="0", spare_etcd=spare)
+
+
+@pytest.mark.parametrize(("spare", "stopped"), [((), ORDER), (("spare",), ORDER[:-1])])
+def test_static_pods_restart_once_while_the_kubelet_is_stopped(host, spare, stopped):
+    assert [restart(host, *spare).returncode for _ in range(2)] == [0, 0]
+
+    assert host.calls("kill") == [f"kill -TERM {name}" for name in stopped]
+    assert (host.told[0], host.told[-1]) == ("stop kubelet", "start kubelet")
+    assert not host.path(PENDING).exists()
+
+
+def test_restart_continues_without_a_detour_if_iptables_rejects_it(host):
+    host.program("iptables", "false")
+    host.invoke("commands/certificates/note_peer.sh", peer="198.18.0.2:6443")
+
+    done = restart(host)
+
+    assert (done.returncode, len(host.calls("kill"))) == (0, len(ORDER))
+    assert "no detour" in done.stdout
+
+
+def test_cas_are_published_as_valid_patches(host):
+    for name in ("ca", "front-proxy-ca"):
+        host.write(f"/etc/kubernetes/pki/{name}.crt", f"{name}\nsecond line\n")
+    host.program("kubectl", """case $* in *" get "*) echo '    certificate-authority-data: "old"' ;; esac""")
+
+    assert host.invoke("commands/certificates/publish.sh").returncode == 0
+
+    patches = [json.loads(call.partition(" -p ")[2]) for call in host.calls("kubectl") if " patch " in call]
+    assert [patch["data"] for patch in patches] == [
+        {"kubeconfig": "    certificate-authority-data: Y2EKc2Vjb25kIGxpbmUK\n"},
+        {"client-ca-file": "ca\nsecond line\n"},
+        {"requestheader-client-ca-file": "front-proxy-ca\nsecond line\n"},
+    ]
+
+
+def test_workload_is_patched_through_the_hosts_api_server(host):
+    host.invoke("commands/certificates/patch.sh", namespace="shop", name="deployment/web", patch='{"a": 1}')
+
+    assert host.calls("kubectl")[-1].endswith(' patch -n shop deployment/web --type=merge -p {"a": 1}')

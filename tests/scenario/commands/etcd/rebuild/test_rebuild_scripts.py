@@ -1,0 +1,79 @@
+"""What a rebuild does on a new machine, and what its undo leaves: the real scripts."""
+
+import tarfile
+
+import pytest
+
+from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST
+from tests.fakes.shellhost import ShellHost
+
+PLAN = "rebuild-1"
+OWN = f"/var/lib/orchestrator/{PLAN}"
+KUBELET = "/var/lib/kubelet/config.yaml"
+MEMBER = {"name": "cp-1", "peer": "https://a:2380", "cluster": "cp-1=https://a:2380", "token": "t", "bump": "1000"}
+
+
+@pytest.fixture
+def host(tmp_path):
+    """A machine with a kubelet that is installed but disabled, and with settings of its own."""
+    made = ShellHost(tmp_path / "host", "sync", "kubeadm")
+    made.program("systemctl", "case $1 in is-enabled) echo disabled ;; is-active) echo inactive ;; esac")
+    made.write(KUBELET, "of the machine")
+    return made
+
+
+def run(host, name, /, **values):
+    return host.invoke(f"commands/etcd/rebuild/{name}.sh", plan=PLAN, data=DATA, **values)
+
+
+def upload(host, tmp_path):
+    """Put a recovery set and a snapshot on the host."""
+    files = ShellHost(tmp_path / "set")
+    files.write(f"/set/host{KUBELET}", "of the cluster")
+    files.write("/set/host/etc/kubernetes/pki/ca.key", "key", 0o600)
+    files.write(f"/set/host/etc/kubernetes/orchestrator-{PLAN}/etcd.yaml", MANIFEST.format(data=DATA, pki="/pki"))
+    files.program(
+        "/set/tools/etcdutl", f'[ "$3" != --help ] || {{ echo " --data-dir --bump-revision"; exit; }}{ETCDUTL}'
+    )
+    with tarfile.open(host.path(f"{OWN}/set.tar"), "w") as archive:
+        archive.add(files.path("/set"), ".")
+    host.write(f"{OWN}/snapshot.db", "restored")
+
+
+@pytest.fixture
+def rebuilt(host, tmp_path):
+    assert run(host, "claim_machine").returncode == 0
+    upload(host, tmp_path)
+    steps = {"install_files": {}, "restore_data": MEMBER | {"trailer": "yes"}, "start_kubelet": {}, "finish": {}}
+    for name, values in steps.items():
+        done = run(host, name, **values)
+        assert done.returncode == 0, done.stderr
+    return host
+
+
+def test_machine_gets_the_files_and_the_data_before_its_kubelet_starts(rebuilt):
+    assert (rebuilt.read(KUBELET), rebuilt.read(f"{DATA}/member/snap/db")) == ("of the cluster", "restored")
+    assert rebuilt.path("/etc/kubernetes/pki/ca.key").stat().st_mode & 0o777 == 0o600
+    assert [name for name, text in rebuilt.tree().items() if text == "key"] == ["etc/kubernetes/pki/ca.key"]
+    assert rebuilt.calls("systemctl")[-1] == "systemctl restart kubelet"
+
+
+@pytest.mark.parametrize(("keep", "copies"), [("yes", 1), ("no", 0)])
+def test_undo_returns_the_machines_own_files_and_keeps_only_data_that_etcd_ran_on(rebuilt, keep, copies):
+    rebuilt.start_static_pod("etcd", stubborn=True)
+
+    assert run(rebuilt, "undo", keep=keep).returncode == 0
+
+    assert rebuilt.read(KUBELET) == "of the machine"
+    assert not rebuilt.path("/etc/kubernetes").exists()
+    assert not rebuilt.path(DATA).exists()
+    assert list(rebuilt.tree().values()).count("restored") == copies
+    assert {"kill -KILL etcd", "systemctl disable --quiet kubelet"} <= set(rebuilt.calls())
+
+
+def test_machine_with_etcd_data_is_not_claimed_and_no_other_script_touches_it(host):
+    host.write(f"{DATA}/member/snap/db", "theirs")
+
+    codes = [run(host, "claim_machine").returncode, run(host, "undo", keep="no").returncode]
+
+    assert (codes, host.read(f"{DATA}/member/snap/db")) == ([6, 7], "theirs")
