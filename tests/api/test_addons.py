@@ -1,14 +1,12 @@
 """What an upgrade would write into the cluster, as a real API server answers for it: nothing is stored."""
 
 import json
-import shutil
 
 import pytest
 
 from orchestrator.cluster.facts import queries
 from orchestrator.shell import command_line
-from tests.fakes.controlplanehost import Below
-from tests.fakes.hosts import machine
+from tests.fakes.shellhost import ShellHost
 from tests.fakes.situations import found, only, situation
 
 pytestmark = pytest.mark.api
@@ -47,19 +45,18 @@ def policy():
 
 
 def test_lost_settings_and_a_policy_message_come_from_the_api_server(plane, world, tmp_path):
-    host, programs, kubernetes = machine(Below(tmp_path), name="cp-1"), tmp_path / "bin", tmp_path / "etc/kubernetes"
-    for directory in (programs, kubernetes / "manifests", tmp_path / "var/tmp"):
-        directory.mkdir(parents=True)
-    shutil.copy(plane.kubeconfig, kubernetes / "admin.conf")
-    (programs / "kubectl").symlink_to(plane.kubectl)
-    kubeadm = programs / "kubeadm"
+    shell = ShellHost(tmp_path)
+    shell.shares_network, shell.shared_directories = True, (plane.kubectl.resolve().parent, plane.kubeconfig.parent)
+    shell.write("/etc/kubernetes/admin.conf", plane.kubeconfig.read_text())
+    shell.path("/usr/bin/kubectl").symlink_to(plane.kubectl.resolve())
+    host, kubeadm = shell.machine(), shell.path("/usr/bin/kubeadm")
     new = DEPLOYMENT.replace("MEMORY", "170Mi")
     kubeadm.write_text(
         f"#!/bin/sh\ncase $* in *images*) echo registry.k8s.io/pause:3.10 ;; *coredns*) cat <<'END'\n---{new}---\n"
         "kind: Service\nEND\nesac\n"
     )
     kubeadm.chmod(0o755)
-    kubectl = [str(plane.kubectl), f"--kubeconfig={plane.kubeconfig}"]
+    kubectl = ["kubectl", "--kubeconfig=/etc/kubernetes/admin.conf"]
     objects = [SETTINGS, DEPLOYMENT.replace("MEMORY", "512Mi"), *map(json.dumps, policy())]
     objects[0] = json.dumps({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kubeadm-config", "namespace": "kube-system"},

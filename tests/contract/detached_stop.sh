@@ -1,3 +1,4 @@
+. ./transport/detached_alive.sh
 dir=$1 unit=$2
 [ -e "$dir/started" ] && [ ! -e "$dir/rc" ] && alive "$dir" || exit 0
 if systemctl is-active --quiet "$unit" 2> /dev/null; then systemctl stop "$unit"; exit; fi

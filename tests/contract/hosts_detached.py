@@ -14,7 +14,6 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import STATE
 from orchestrator.errors import CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.shell import script
-from orchestrator.transport import detached as product
 from orchestrator.transport.detached import clean, run_detached
 
 LONG_S = 60.0
@@ -26,7 +25,7 @@ def detached(host, unit, *argv, **how):
 
 def stop(host, unit):
     """Kill a command with its children, if it runs."""
-    code = f"{script(product.__file__, 'detached_alive.sh')}\n{script(__file__, 'detached_stop.sh')}"
+    code = script(__file__, "detached_stop.sh")
     assert host.run(["sh", "-c", code, "sh", unit.directory, unit.name], timeout_s=LONG_S).rc == 0
 
 

@@ -5,23 +5,21 @@ import json
 import struct
 import subprocess
 
-from orchestrator.maintenance.etcd import members
-from orchestrator.shell import script
+from orchestrator.shell import FUNCTION
 from tests.fakes import boltfiles
 from tests.fakes.services import section
 
 
 class ProcessReader:
-    """Runs the real script against one process. The real `member.sh` could pick another etcd on this machine."""
+    """Runs the real script against one process. The search for the member could pick another etcd on this machine."""
 
     def __init__(self, pid, etcdctl):
-        self._stub = f'pid={pid}\netcdctl() {{ {etcdctl} "$@"; }}\n'
+        self._pid, self._etcdctl = pid, f'etcdctl() {{ {etcdctl} "$@"; }}\n'
         self.answers = []
 
     def ask(self, _host, query, *words):
-        before, discovery, after = query.script.partition(script(members.__file__, "member.sh"))
-        assert discovery
-        argv = ["sh", "-c", before + self._stub + after, "sh", *words]
+        script = FUNCTION.sub(lambda function: self._etcdctl if function[1] == "etcdctl" else function[0], query.script)
+        argv = ["env", f"ORCHESTRATOR_MEMBER_PID={self._pid}", "sh", "-c", script, "sh", *words]
         self.answers.append(subprocess.run(argv, capture_output=True, text=True, check=True).stdout)
         return self.answers[-1]
 

@@ -1,5 +1,6 @@
 # After with_own_api.sh, `own_api …` is kubectl for the host's own API server, whose URL is `api_url`.
-# `cluster_api …` uses the server in the kubeconfig `api_config`. Source: kubeadm's admin.conf may point to a load balancer.
+# `cluster_api …` uses the server in the kubeconfig `api_config`. Source: kubeadm's admin.conf may point to a load
+# balancer.
 . ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/layout.sh
 address=${ORCHESTRATOR_API_ADDRESS:-} port=${ORCHESTRATOR_API_PORT:-} api_url=${ORCHESTRATOR_API_URL:-}

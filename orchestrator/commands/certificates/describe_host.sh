@@ -1,7 +1,7 @@
 # All certificates that the components of this host use, and those in the usual directories. No private key is printed.
 # Source: "PKI certificates and requirements" has kubeadm's paths. kubelet, `--cert-dir`: its own certificates are
-# `kubelet-client-current.pem`, `kubelet-server-current.pem`, and the self-signed `kubelet.crt`. k3s, `pkg/daemons/control/
-# deps`: `server/tls` and `agent` below its directory.
+# `kubelet-client-current.pem`, `kubelet-server-current.pem`, and the self-signed `kubelet.crt`. k3s,
+# `pkg/daemons/control/ deps`: `server/tls` and `agent` below its directory.
 . ./commands/certificates/stage.sh
 . ./cluster/facts/node_programs.sh
 . ./cluster/facts/kubeconfig.sh

@@ -9,7 +9,8 @@ values() {
   rows "object {{.metadata.namespace}}/$1/{{.metadata.name}}{{range .data}}{{\"\\n\"}}{{. $2 | printf \"%q\"}}{{end}}" \
     "$1" -A --field-selector "$3" 2> /dev/null || printf '\nunread %s\n' "$1"
 }
-# A certificate in PEM, and in base64 as a kubeconfig has it. The first cannot extend into a key, which begins with dashes.
+# A certificate in PEM, and in base64 as a kubeconfig has it. The first cannot extend into a key, which begins with
+# dashes.
 pem='-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\\ ]+-----END CERTIFICATE-----'
 encoded='LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t[A-Za-z0-9+/=]+'
 {

@@ -1,5 +1,6 @@
-# The binaries of this host's etcd member, running or not. After `mount_member_image`, `tool` also looks into the image of a
-# static pod that is down. `find_member_restore_tool` then sets `restore_tool`. The caller must run `unmount_images` at the end.
+# The binaries of this host's etcd member, running or not. After `mount_member_image`, `tool` also looks into the image
+# of a static pod that is down. `find_member_restore_tool` then sets `restore_tool`. The caller must run
+# `unmount_images` at the end.
 . ./maintenance/etcd/member.sh
 . ./maintenance/etcd/restore_tool.sh
 mount_member_image() {

@@ -1,5 +1,6 @@
 # `move_sources MINOR READER` changes the files of a `sources.sh` to the repository of that minor version. READER is
-# `in_apt_sources` or `in_dnf_sources`. Each file is replaced atomically and keeps its owner and mode. The old one is kept next to it.
+# `in_apt_sources` or `in_dnf_sources`. Each file is replaced atomically and keeps its owner and mode. The old one is
+# kept next to it.
 # shellcheck disable=SC2154 # `sources.sh` sets `files`
 move_sources() {
   for file in $files; do

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pysequoia import Tsk
 
-from orchestrator.cluster.facts.openpgp import keyring, parse_keys
+from orchestrator.cluster.facts.openpgp import is_armored, keyring, parse_keys
 from orchestrator.cluster.facts.packages import parse_available
 from tests.fakes.openpgp import CREATED, Signer, packet, section
 
@@ -27,6 +27,7 @@ def test_keyring_yields_keys_and_expiries_in_each_format():
     with_header = text.replace(b"-----\n\n", b"-----\nVersion: GnuPG v1.4.5 (GNU/Linux)\n\n")
     in_a_stanza = b"Signed-By:\n " + text.replace(b"\n\n", b"\n.\n").replace(b"\n", b"\n ")
 
+    assert (is_armored(text), is_armored(binary)) == (True, False)
     for content in (binary, text, blocks, with_header, text.replace(b"\n", b"\r\n"), in_a_stanza):
         keys = parse_keys(content)
         assert [(key.fingerprint, key.expires) for key in keys] == [

@@ -4,7 +4,6 @@ import subprocess
 
 import pytest
 
-from orchestrator.cluster import facts
 from orchestrator.cluster.facts.services import (
     ClusterServices,
     HostServices,
@@ -16,7 +15,7 @@ from orchestrator.cluster.facts.services import (
 )
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import parse
-from orchestrator.shell import script
+from tests.fakes import scripts
 from tests.fakes.services import section, service_answer
 
 
@@ -100,8 +99,8 @@ def flags_of_unit(directory, component, shown, variables=""):
     """The flags that the host's script reads of what `systemctl show` prints, and of a file of variables."""
     (directory / "env").write_bytes(variables.encode())
     (directory / "shown").write_text(f"{shown}\nEnvironmentFiles={directory}/env (ignore_errors=yes)\n")
-    text = script(facts.__file__, "services_unit.sh")
-    text += f"systemctl() {{ cat {directory}/shown; }}; unit_words u | flags_of {component} | without_secrets"
+    code = f"systemctl() {{ cat {directory}/shown; }}; unit_words u | flags_of {component} | without_secrets"
+    text = scripts.using("cluster/facts/services_unit.sh", code)
     said = subprocess.run(["sh", "-uc", text], capture_output=True, text=True, check=True).stdout
     return dict(line.split("=", 1) for line in said.splitlines())
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
+from orchestrator.engine.plan import Lane, Plan, Step, StepFacts, StepParams, Wave, recorded
 from orchestrator.errors import FactUnreadable
 
 NAMES = st.text('abc-./é\n"', max_size=8)
@@ -141,3 +141,18 @@ def test_a_step_that_this_version_cannot_read_is_named(stored, says):
 )
 def test_a_step_is_skipped_if_an_earlier_one_recorded_that_it_is_not_needed(condition, previous, skipped):
     assert StepParams(**condition).skipped(previous) is skipped
+
+
+class Held(StepFacts, frozen=True, kw_only=True):
+    held: tuple[str, ...] = ()
+    version: str = ""
+
+
+def test_stored_facts_may_lack_fields_and_have_others():
+    assert recorded({"a": {"held": ["kubelet"], "gone": 1}}, "a", Held) == Held(held=("kubelet",))
+    assert recorded({}, "a", Held) is None
+
+
+def test_stored_facts_of_another_type_are_unreadable():
+    with pytest.raises(FactUnreadable, match="held"):
+        recorded({"a": {"held": 7}}, "a", Held)

@@ -1,4 +1,5 @@
-# `in_apt_sources MODE MINOR FILE…` prints the entries of Kubernetes in apt source files, with their minor changed to MINOR.
+# `in_apt_sources MODE MINOR FILE…` prints the entries of Kubernetes in apt source files, with their minor changed to
+# MINOR.
 # The mode `only` prints these entries, `all` the whole file, and `told` a section for each file that has any.
 # `find_apt_sources` sets `known` to these sections, and `files` to all source files. Credentials do not leave the host.
 # The entries have the layout of pkgs.k8s.io; or they offer kubeadm, according to apt; or they have a matching name.

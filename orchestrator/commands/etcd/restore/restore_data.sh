@@ -1,6 +1,6 @@
-# $1 `restore` for a snapshot, or `raise` for the old data with a higher revision; $2 the file; $3 … as restore_snapshot.sh
-# The data is restored next to the live data while etcd is up, so that only the swap causes downtime. etcd's own tool is
-# used, and is kept: while etcd is stopped, there is no process to copy it from.
+# $1 `restore` for a snapshot, or `raise` for the old data with a higher revision; $2 the file; $3 … as
+# restore_snapshot.sh The data is restored next to the live data while etcd is up, so that only the swap causes
+# downtime. etcd's own tool is used, and is kept: while etcd is stopped, there is no process to copy it from.
 # Parameters: plan data target units purpose snapshot name peer cluster token bump trailer
 # Runs after: maintenance/etcd/with_member.sh
 . ./maintenance/components/etcd_data.sh

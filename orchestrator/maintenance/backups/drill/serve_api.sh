@@ -1,4 +1,5 @@
-# `serve_api` starts the API server of `api_server.sh`, without webhooks and policies, and waits until it serves all kinds.
+# `serve_api` starts the API server of `api_server.sh`, without webhooks and policies, and waits until it serves all
+# kinds.
 . ./maintenance/backups/drill/api_server.sh
 # Converting a custom resource from its stored version to the requested one may need a webhook. No webhook is reachable
 # here, so the request is repeated with the stored version, which the error contains.

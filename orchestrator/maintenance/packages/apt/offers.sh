@@ -11,7 +11,8 @@ heading madison; sandboxed apt-cache madison kubeadm kubelet kubectl 2>/dev/null
 heading asked "$1"; in_apt_sources told "$1" $files
 case $known in @@unused*) printf '%s\n' "$known" ;; esac
 # The host's copies of the repository's key, and the key that the repository has now. apt's helper knows apt's proxies and
-# logins; curl takes a URL with a password outside of its arguments. Source: pkgs.k8s.io has Release.key next to InRelease.
+# logins; curl takes a URL with a password outside of its arguments. Source: pkgs.k8s.io has Release.key next to
+# InRelease.
 [ -z "${2:-}" ] || exit 0
 for file in $(key_files); do heading key "$file"; keys_in "$file" | base64 | body; done
 url=$(sandboxed apt-get update --print-uris 2> /dev/null | sed -n "s#^'\(.*\)/InRelease' .*#\1/Release.key#p" | sed 1q)

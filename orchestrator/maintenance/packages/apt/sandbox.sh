@@ -1,6 +1,5 @@
-# After `make_sandbox MINOR`,
-# `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary directory `$dir`. It uses the
-# host's keys and settings.
+# After `make_sandbox MINOR`, `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary
+# directory `$dir`. It uses the host's keys and settings.
 . ./cluster/facts/apt/sources.sh
 . ./cluster/facts/temp_dir.sh
 part() { case $1 in */sources.list) echo main.list ;; *) echo "${1##*/}" ;; esac; }

@@ -1,6 +1,6 @@
 # $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
-# With these arguments, and after `prepare_unpack`,
-# `unpack` puts that kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
+# With these arguments, and after `prepare_unpack`, `unpack` puts that kubeadm below `$dir/new`, and `installable`
+# prints what blocks the packages.
 . ./maintenance/packages/apt/sandbox.sh
 prepare_unpack() { make_sandbox "$1"; with_key "${4:-}"; }
 unpack() {

@@ -1,5 +1,5 @@
-# After `make_sandbox MINOR`,
-# `sandboxed REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache in the temporary directory `$dir`.
+# After `make_sandbox MINOR`, `sandboxed REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache
+# in the temporary directory `$dir`.
 # REPOSITORIES is `only` for those of Kubernetes, or `all`. No key is imported: see `check_signature`.
 . ./cluster/facts/dnf/sources.sh
 . ./cluster/facts/temp_dir.sh
@@ -17,8 +17,8 @@ sandboxed() {
   despite_others --setopt=reposdir="$dir/$repositories" --setopt=cachedir="$dir/cache" --setopt=system_cachedir="$dir/cache" \
     --setopt=logdir="$dir" --setopt=timeout=15 --setopt=retries=2 "$@"
 }
-# `check_signature FILE` passes if dnf would install the package: no signature is required, or the package is signed by a key
-# that rpm has, or by one of `gpgkey`, which dnf would import.
+# `check_signature FILE` passes if dnf would install the package: no signature is required, or the package is signed by
+# a key that rpm has, or by one of `gpgkey`, which dnf would import.
 # Source: rpmkeys(8): a package without a signature passes, with "digests OK".
 check_signature() {
   wanted=$(setting '(pkg_)?gpgcheck' | grep . || sed -n -E 's/^(pkg_)?gpgcheck *=//p' /etc/dnf/dnf.conf)

@@ -1,4 +1,5 @@
-# Like apt/install.sh. The binaries are already on the host: `maintenance/packages/staging_steps.py` sent them, or an upgrade kept them.
+# Like apt/install.sh. The binaries are already on the host: `maintenance/packages/staging_steps.py` sent them, or an
+# upgrade kept them.
 . ./maintenance/packages/files/switch.sh
 hold_again() { :; }
 install_packages() {

@@ -234,13 +234,13 @@ def test_learner_is_added_once_and_only_after_the_old_member_is_gone(plan, now, 
 @pytest.mark.parametrize(
     ("now", "kind"),
     [
-        (host(**STOPPED, **listed(old=[], new="dd")), Needed),
-        (host(**STOPPED, **listed(old=[], new="dd"), manifest=JOINING), Done),
-        (host(**listed(old=[], new="dd"), manifest=JOINING), Done),
-        (host(**listed(old=[], new="dd")), Blocked),  # the kubelet would take it while it is written
-        (host(**STOPPED, **listed(old=[])), Blocked),  # nobody knows yet who is listed
-        (host(**STOPPED, **listed(old=[], new="dd"), manifest=""), Blocked),
-        (host(**STOPPED, **listed(speaker="")), Blocked),
+        (host(**STOPPED, listed=listed(old=[], new="dd")), Needed),
+        (host(**STOPPED, listed=listed(old=[], new="dd"), manifest=JOINING), Done),
+        (host(listed=listed(old=[], new="dd"), manifest=JOINING), Done),
+        (host(listed=listed(old=[], new="dd")), Blocked),  # the kubelet would take it while it is written
+        (host(**STOPPED, listed=listed(old=[])), Blocked),  # nobody knows yet who is listed
+        (host(**STOPPED, listed=listed(old=[], new="dd"), manifest=""), Blocked),
+        (host(**STOPPED, listed=listed(speaker="")), Blocked),
     ],
 )
 def test_manifest_is_updated_outside_the_kubelets_directory_once_the_member_is_listed(plan, now, kind):

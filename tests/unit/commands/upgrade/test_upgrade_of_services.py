@@ -71,6 +71,12 @@ def test_etcd_comes_first_then_api_servers_then_managers_then_drained_nodes():
     ]  # fmt: skip
 
 
+def test_etcd_without_api_servers_waits_for_none():
+    only_etcd = replace(layout(), placed=tuple(placed(host, "etcd") for host in "ab"))
+
+    assert [lane for lane in lanes(made(only_etcd, path=())) if "gate" in lane] == []
+
+
 def test_what_has_the_version_already_or_is_not_selected_is_left_alone():
     done = [placed("w", "kubelet", "1.34.3"), placed("x", "kube-proxy", tools={"kubectl": "/bin/kubectl"})]
 

@@ -209,7 +209,7 @@ def test_what_is_half_installed_or_older_is_missing():
         services=["ssh.service"],
         versions=["lib=2", "half=2", "old=1"],
     )
-    assert parse_installed_updates(answer.replace("@@auto", "@@x"), updates)["auto"] == []
+    assert parse_installed_updates(answer.replace("@@auto", "@@x"), updates).auto == []
 
 
 def test_replaced_versions_are_distinguished_from_new_dependencies():
