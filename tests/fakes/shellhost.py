@@ -174,9 +174,13 @@ class ShellHost:
         """Like `start`, for the process of one of kubeadm's static pods."""
         return self.start(name, *argv, cgroup=f"0::/kubepods/burstable/pod{'0' * 32}/1", **how)
 
-    def listen(self, *ports):
-        """Show exactly these TCP ports as listening."""
-        self.write("/proc/net/tcp", "".join(f"   0: 00000000:{port:04X} 00000000:0000 0A 0:0\n" for port in ports))
+    def listen(self, *ports, process=None):
+        """Show exactly these TCP ports as listening. Their sockets can belong to a process."""
+        lines = (f"   0: 00000000:{port:04X} 00000000:0000 0A 0:0 00:0 0 0 0 {port} 1\n" for port in ports)
+        self.write("/proc/net/tcp", "".join(lines))
+        for port in ports if process else ():
+            self.path(f"/proc/{process}/fd").mkdir(exist_ok=True)
+            self.path(f"/proc/{process}/fd/{port}").symlink_to(f"socket:[{port}]")
 
     # ---- faults -----------------------------------------------------------------------------------------------------
 

@@ -75,7 +75,9 @@ def answer(machine, query, words, since):
         queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
     }
     answers |= PREREQUISITE_ANSWERS | rollback_answers(machine, words, _manifest)
-    return (answers | encryption_answers(machine, words) | machine.answers)[query]()
+    answers |= encryption_answers(machine, words) | machine.answers
+    assert query in answers, f"add an answer to the query {query.name} here"
+    return answers[query]()
 
 
 def without_restore_tool(tag, *, ctr=True, missing=()):

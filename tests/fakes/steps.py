@@ -23,9 +23,9 @@ def facts_for(action, values):
     if isinstance(values, msgspec.Struct):
         return values
     owner = next(base for base in type(action).__mro__ if "decide" in vars(base))
-    kind = eval(owner.decide.__annotations__["facts"], vars(sys.modules[owner.__module__]), vars(owner))
-    if "listed" in kind.__struct_fields__:  # the member list is nested in the facts of a member's host
-        values = {**values, "listed": values}
+    kind = owner.decide.__annotations__["facts"]
+    if isinstance(kind, str):  # the module postpones its annotations
+        kind = eval(kind, vars(sys.modules[owner.__module__]), vars(owner))
     return msgspec.convert({**_empty(kind), **values}, kind)
 
 

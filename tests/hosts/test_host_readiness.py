@@ -86,8 +86,8 @@ def test_settings_with_which_sshd_would_not_start_again_are_reported_with_its_er
     """The host would boot, and nobody would reach it."""
     config = sshd.create(tmp_path / "sshd").directory / "sshd_config"
     host.shared_directories += (testtools.openssh().parent,)
-    host.write("/etc/passwd", host.read("/etc/passwd") + "sshd:x:100:65534::/run/sshd:/bin/false\n")
-    host.path("/run/sshd").mkdir()
+    host.write("/etc/passwd", host.read("/etc/passwd") + "sshd:x:100:65534::/var/empty:/bin/false\n")
+    host.path("/var/empty").mkdir()
     host.program("systemctl")  # all services run
     host.program("sshd", f'exec {testtools.openssh()}/sshd -f {config} "$@"')
 

@@ -2,15 +2,16 @@
 
 import pytest
 
+from lab import gobuild, versions
 from lab.installation import RELEASES
 from lab.state import Shape
 from tests.lab import certifying
-from tests.lab.real import until
+from tests.lab.real import lab, until
 from tests.lab.upgrading import COMPONENTS, NEW, OLD, PATIENCE_S, as_wanted, events, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
-UPGRADE = ("upgrade", "apply", "--to", "1.34", "--no-try-data")
+UPGRADE = ("upgrade", "apply", "--to", "1.34", "--no-try-data", "--accept", "EtcdVersion")
 RESTORE = ("etcd", "restore", "last")
 STOP = ("cluster", "stop", "--no-snapshot")
 
@@ -20,6 +21,9 @@ def site(tmp_path_factory):
     with own_cluster("released", tmp_path_factory.mktemp("released"), shape=Shape(1, 1)) as made:
         made.command.extra["ORCHESTRATOR_SSH"] = "true"
         certifying.with_own_kubeconfig(made.command)
+        # The release could not restore with the etcdctl of etcd 3.5, and told its users to install etcdutl.
+        etcdutl = (gobuild.etcd(versions.KUBERNETES[OLD].etcd) / "etcdutl").read_bytes()
+        lab("ssh", made.plane, "--", "install /dev/stdin /usr/local/bin/etcdutl", stdin=etcdutl)
         yield made
 
 
@@ -37,6 +41,11 @@ def killed_in(site, action, *words, node=None, once=lambda: True):
     process.kill()
     process.wait()
     return started()[0]["run"]
+
+
+def finish(site, command, run):
+    """Resume or undo a run with today's program."""
+    site.command(command, run, *(["--yes"] if command == "undo" else []), timeout_s=2 * PATIENCE_S)
 
 
 def runs_kubeadm(site, node):
@@ -58,7 +67,7 @@ def test_restore(site, command, keeps_later_data):
     site.command.release(RELEASES[-1])("etcd", "backup", "--no-recovery-set")
     site.real.kubectl("create", "configmap", f"before-{command}")
 
-    site.command(command, killed_in(site, "restore.swap", *RESTORE), timeout_s=PATIENCE_S)
+    finish(site, command, killed_in(site, "restore.swap", *RESTORE))
 
     assert has_configmap(site, f"before-{command}") == keeps_later_data
     assert_healthy(site)
@@ -66,7 +75,7 @@ def test_restore(site, command, keeps_later_data):
 
 @pytest.mark.parametrize("command", ["undo", "resume"])
 def test_cluster_stop(site, command):
-    site.command(command, killed_in(site, "power.halt", *STOP), timeout_s=PATIENCE_S)
+    finish(site, command, killed_in(site, "power.halt", *STOP))
 
     if command == "resume":
         assert site.real.attempt("get", "nodes", "--request-timeout=5s").returncode != 0
@@ -80,7 +89,7 @@ def test_replace_ca(site):
     before = certifying.by_file(site.command)[ca_file]
 
     run = killed_in(site, "certificates.restart", "certificates", "replace-ca")
-    site.command("resume", run, timeout_s=2 * PATIENCE_S)
+    finish(site, "resume", run)
 
     certifying.share_kubeconfig(site)
     assert certifying.by_file(site.command)[ca_file]["ends"] > before["ends"]
@@ -90,7 +99,7 @@ def test_replace_ca(site):
 def test_trial(site):
     run = killed_in(site, "kubeadm.upgrade", *UPGRADE, "--trial", once=lambda: runs_kubeadm(site, site.plane))
 
-    site.command("resume", run, timeout_s=PATIENCE_S)
+    finish(site, "resume", run)
     assert site.command.json("status")["trial"]["emulated"] == "1.33"
 
     site.command("upgrade", "rollback", "--yes", timeout_s=PATIENCE_S)
@@ -99,7 +108,7 @@ def test_trial(site):
 
 
 def test_upgrade_is_undone(site):
-    site.command("undo", killed_in(site, "node.drain", *UPGRADE), timeout_s=PATIENCE_S)
+    finish(site, "undo", killed_in(site, "node.drain", *UPGRADE))
 
     assert_healthy(site)
 
@@ -107,7 +116,7 @@ def test_upgrade_is_undone(site):
 def test_upgrade_is_resumed(site):
     [worker] = site.workers
 
-    site.command("resume", killed_in(site, "kubeadm.upgrade", *UPGRADE, node=worker), timeout_s=PATIENCE_S)
+    finish(site, "resume", killed_in(site, "kubeadm.upgrade", *UPGRADE, node=worker))
 
     assert {site.running()[name] for name in COMPONENTS} == {f"v{NEW}"}
     assert site.host(worker)["package"] == as_wanted()["package"]

@@ -87,6 +87,16 @@ def test_no_script_is_longer_than_300_lines():
     assert {name: text.count("\n") for name, text in SCRIPTS.items() if text.count("\n") > 300} == {}
 
 
+def test_no_here_document_has_a_line_that_assembly_would_leave_out():
+    documents = re.compile(r"<<-? *'?(\w+)'?.*\n((?:.*\n)*?)\1\n")
+    bodies = {
+        path.name: "".join(body for _, body in documents.findall(path.read_text())) for path in ROOT.rglob("*.sh")
+    }
+
+    assert any(bodies.values())
+    assert [name for name, body in bodies.items() if re.search(r"^ *(#.*)?\n", body, re.MULTILINE)] == []
+
+
 def test_no_script_defines_a_function_twice():
     counts = {name: Counter(FUNCTION.findall(text)) for name, text in SCRIPTS.items()}
 

@@ -61,8 +61,8 @@ fi
 systemctl stop kubelet || exit
 # These come first: kube-vip hands its address over through the API server.
 others=$(other_static_pods)
-for process in $others; do terminate process "$process"; done
-for process in $others; do await_stop process "$process" "$patience"; done
+terminate process "$others"
+await_stop process "$others" "$patience"
 for name in kube-controller-manager kube-scheduler kube-apiserver; do stop_component "$name" "$patience"; done
 [ -n "${3:-}" ] || stop_component etcd "$patience"
 start_kubelet

@@ -8,6 +8,6 @@ use_units "$1"
 find_runtime_client
 patience=$2; shift 2
 for unit in $given; do hold "$unit" || exit; done
-for unit in $given; do await_stop unit "$unit" "$patience" || exit; done
+await_stop unit "$given" "$patience" || exit
 for container in "$@"; do end_container "${container%=*}" "${container#*=}" & done
 wait

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from orchestrator.cli.node_selection import known_nodes
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_clock, parse_host
@@ -59,12 +59,8 @@ def read_clock(app: Connection, host: str) -> float:
 
 def select_hosts(known: tuple[str, ...], names: Sequence[str]) -> tuple[str, ...]:
     """Return the named hosts in the order of `known`; all hosts if there are no names."""
-    for name in names:
-        if name not in known:
-            close = difflib.get_close_matches(name, known)
-            remedy = f"did you mean {' or '.join(close)}?" if close else f"the nodes are {', '.join(known[:20])}"
-            raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=remedy)
-    return tuple(name for name in known if name in names) if names else known
+    chosen = known_nodes(names, known)
+    return tuple(name for name in known if name in chosen) if names else known
 
 
 def parse_target(to: str, current: Version) -> Version:

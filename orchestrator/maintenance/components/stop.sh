@@ -1,6 +1,6 @@
-# How every command stops a component. KIND is `pod` for a static pod, `unit` or `process`, and TARGET its name or ID.
-# `terminate KIND TARGET` asks it to exit. The kubelet must be stopped first, or it would restart a static pod.
-# `await_stop KIND TARGET [SECONDS [PORT]]` waits until it has exited, and kills it after SECONDS.
+# How every command stops a component. KIND is `pod` for static pods, `unit` or `process`, and TARGETS their names or IDs.
+# `terminate KIND TARGETS` asks them to exit. The kubelet must be stopped first, or it would restart a static pod.
+# `await_stop KIND TARGETS [SECONDS [PORT]]` waits until all have exited, and kills them after SECONDS.
 # `stop_component NAME [SECONDS]` does both for a static pod of the control plane.
 #
 # An API server closes its PORT, and then waits for watches, which never end. So requests in flight get 2 s. Then its
@@ -14,10 +14,6 @@ grace_s=30
 # server without etcd keeps its port open, and an etcd leader waits 7 s for a successor. Its log is on disk before it
 # responds, so it is safe to kill. Source: etcd 3.6, `TryTransferLeadershipOnShutdown`.
 short_grace_s=4
-signal_processes() (
-  signal=$1; shift
-  for process; do kill "-$signal" "$process" 2> /dev/null || true; done
-)
 is_up() {
   case $1 in
     pod) runs "$2" ;;
@@ -25,28 +21,37 @@ is_up() {
     process) [ -L "/proc/$2/exe" ] && readlink "/proc/$2/exe" > /dev/null ;;
   esac
 }
-terminate() {
-  case $1 in
-    pod) signal_processes TERM $(pids_of "$2") ;;
-    unit) systemctl stop --no-block -- "$2" ;;
-    process) signal_processes TERM "$2" ;;
-  esac
-}
-force_stop() {
-  case $1 in
-    pod) signal_processes KILL $(pids_of "$2") ;;
-    unit) systemctl kill --signal=KILL -- "$2" 2> /dev/null || true ;;
-    process) signal_processes KILL "$2" ;;
-  esac
-}
-# The counters are in quarters of a second.
+still_up() ( for each in $2; do ! is_up "$1" "$each" || printf '%s ' "$each"; done )
+signal_processes() (
+  signal=$1; shift
+  for process; do kill "-$signal" "$process" 2> /dev/null || true; done
+)
+terminate() (
+  for each in $2; do
+    case $1 in
+      pod) signal_processes TERM $(pids_of "$each") ;;
+      unit) systemctl stop --no-block -- "$each" ;;
+      process) signal_processes TERM "$each" ;;
+    esac
+  done
+)
+force_stop() (
+  for each in $2; do
+    case $1 in
+      pod) signal_processes KILL $(pids_of "$each") ;;
+      unit) systemctl kill --signal=KILL -- "$each" 2> /dev/null || true ;;
+      process) signal_processes KILL "$each" ;;
+    esac
+  done
+)
+# The counters are in quarters of a second. Connections stay open if a load balancer uses the same port.
 await_stop() (
-  limit=$((4 * ${3:-$grace_s})) port=${4:-} waited=0 closed=0
-  while is_up "$1" "$2"; do
-    [ "$waited" -lt $((limit + 360)) ] || { echo "$2 did not stop" >&2; exit 6; }
-    if [ -n "$port" ] && ! listens "$port"; then closed=$((closed + 1)); fi
-    [ "$closed" -le 8 ] || close_sockets "( sport = :$port )"
-    if [ "$waited" -ge "$limit" ] || [ "$closed" -gt 16 ]; then force_stop "$1" "$2"; fi
+  left=$2 limit=$((4 * ${3:-$grace_s})) port=${4:-} waited=0 closed=0
+  while left=$(still_up "$1" "$left") && [ -n "$left" ]; do
+    [ "$waited" -lt $((limit + 360)) ] || { echo "${left}did not stop" >&2; exit 6; }
+    if [ -n "$port" ] && ! process_listens "$port" $(programs kube-apiserver); then closed=$((closed + 1)); fi
+    [ "$closed" -le 8 ] || listens "$port" || close_sockets "( sport = :$port )"
+    if [ "$waited" -ge "$limit" ] || [ "$closed" -gt 16 ]; then force_stop "$1" "$left"; fi
     waited=$((waited + 1))
     sleep 0.25
   done

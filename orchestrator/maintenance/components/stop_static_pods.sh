@@ -12,13 +12,17 @@ if static_among "$@"; then
   mkdir -p -m 700 "$aside"
   [ "$who" = kubelet ] || stop_kubelet
 fi
+stopping_pods='' stopping_units=''
 for name in "$@"; do
-  if ! static_among "$name"; then hold "$name"
-  elif [ -f "$pods/$name.yaml" ]; then mv -- "$pods/$name.yaml" "$aside/$name.yaml"; fi
+  if static_among "$name"; then
+    stopping_pods="$stopping_pods $name"
+    [ ! -f "$pods/$name.yaml" ] || mv -- "$pods/$name.yaml" "$aside/$name.yaml"
+  else
+    stopping_units="$stopping_units $(unit_of "$name")"
+    hold "$name"
+  fi
 done
-[ "$who" = kubelet ] || for name in "$@"; do terminate pod "$name"; done
-for name in "$@"; do
-  if static_among "$name"; then await_stop pod "$name" "$short_grace_s"
-  else await_stop unit "$(unit_of "$name")" "$short_grace_s"; fi
-done
+[ "$who" = kubelet ] || terminate pod "$stopping_pods"
+await_stop pod "$stopping_pods" "$short_grace_s"
+await_stop unit "$stopping_units" "$short_grace_s"
 case " $* " in *" etcd "*) ;; *) [ ! -f "$pods/etcd.yaml" ] || trap - EXIT ;; esac

@@ -7,7 +7,8 @@
 . ./maintenance/etcd/units.sh
 set -u
 use_process() {
-  pid=$1 root=/proc/$1/root arguments=$(lines_of "$1" cmdline) variables=$(lines_of "$1" environ)
+  pid=$1 root=/proc/$1/root arguments=$(lines_of "$1" cmdline)
+  variables=$(lines_of "$1" environ | sed -n '/^ETCD_/p')
   settings=$(given config-file)
 }
 find_server_words() (
@@ -36,7 +37,7 @@ find_service() {
   for service in $(units_of etcd); do
     # A shell's argument contains the quotes and semicolons of the commands in it.
     arguments=$(unit_words "$service" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' ' '\n')
-    variables=$(unit_words "$service" | sed -n 's/^env //p'); settings=$(given config-file)
+    variables=$(unit_words "$service" | sed -n 's/^env ETCD_/ETCD_/p'); settings=$(given config-file)
     # Skip a unit that a package installed but nobody configured.
     [ -n "$wanted$(flag advertise-client-urls)" ] && serves "$@" || continue
     home=$(printf '%s\n' "$(program_of "$service")" "$arguments" | grep -E '(^|/)etcd$' | sed 1q)

@@ -8,7 +8,7 @@ set -eu; umask 077
 use_rebuild "$1" "$2"; shift 2
 require_own "$mark"
 systemctl stop kubelet 2> /dev/null || true
-for name in $programs; do await_stop pod "$name" 0; done
+await_stop pod "$programs" 0
 if [ "$1" = yes ] && [ -e "$data/member" ] && [ ! -e "$kept/member" ]; then
   mkdir -p -- "$kept"; mv -- "$data/member" "$kept/member"
 fi

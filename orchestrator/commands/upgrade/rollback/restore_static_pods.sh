@@ -46,8 +46,8 @@ if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
   [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }
   systemctl stop kubelet
   aside kube-apiserver; aside etcd
-  for name in kube-apiserver etcd; do terminate pod "$name"; done
-  for name in kube-apiserver etcd; do await_stop pod "$name" "$short_grace_s"; done
+  terminate pod "kube-apiserver etcd"
+  await_stop pod "kube-apiserver etcd" "$short_grace_s"
   if [ -n "$inside" ]; then
     mkdir -p -- "$before"
     [ ! -e "$live/member" ] || [ -e "$before/member" ] || mv -- "$live/member" "$before/member"

@@ -142,6 +142,14 @@ def test_flags_variables_and_config_files_give_the_same_facts(host, start):
     assert not found.health
 
 
+def test_only_etcds_own_variables_are_passed_on(host):
+    host.start_etcd(ETCD_NAME="etcd1", HTTPS_PROXY="http://me:secret@proxy", SERVICE_LINKS="x" * 200_000)
+    host.program("etcdctl", "env > /environment")
+
+    assert parse_host("cp-1", host.answer(ETCD_HOST)).name == "etcd1"
+    assert "secret" not in host.read("/environment")
+
+
 def test_config_file_overrides_everything(host):
     by_file(host, ETCD_LISTEN_CLIENT_URLS="http://127.0.0.1:1", ETCD_NAME="other")
 

@@ -58,12 +58,13 @@ def test_token_is_deleted_with_the_node_of_a_failed_attempt(host, node, deleted)
 
 
 @pytest.mark.parametrize(
-    ("stubborn", "ports", "waited_s", "closes"),
-    [(False, (), 0, False), (True, (), 4, True), (True, (7443,), 30, False)],
+    ("stubborn", "listener", "waited_s", "closes"),
+    [(False, "", 0, False), (True, "", 4, True), (True, "load balancer", 4, False), (True, "API server", 30, False)],
 )
-def test_api_server_is_killed_4s_after_closing_its_port_or_else_after_30s(host, stubborn, ports, waited_s, closes):
-    host.start_static_pod("kube-apiserver", "--secure-port=7443", stubborn=stubborn)
-    host.listen(*ports)
+def test_api_server_is_killed_4s_after_closing_its_port_or_else_after_30s(host, stubborn, listener, waited_s, closes):
+    server = host.start_static_pod("kube-apiserver", "--secure-port=7443", stubborn=stubborn)
+    if listener:
+        host.listen(7443, process=server if listener == "API server" else host.start("haproxy"))
 
     assert host.invoke("maintenance/machines/remove/stop_api_server.sh").returncode == 0
 

@@ -72,7 +72,7 @@ def test_etcd_comes_first_then_api_servers_then_managers_then_drained_nodes():
 
 
 def test_etcd_without_api_servers_waits_for_none():
-    only_etcd = replace(layout(), placed=tuple(placed(host, "etcd") for host in "ab"))
+    only_etcd = replace(layout(), services=tuple(placed(host, "etcd") for host in "ab"))
 
     assert [lane for lane in lanes(made(only_etcd, path=())) if "gate" in lane] == []
 

@@ -1,4 +1,4 @@
-# Prepare for binaries without packages: write the kubelet's unit, from which `programs/files` learns where they belong,
+# Prepare for binaries without packages: write the kubelet's unit, from which `packages/files` learns where they belong,
 # and copy the standard CNI plugins from the control plane node, if the architecture matches.
 # Source: Kubernetes' documentation, "Installing kubeadm", "Without a package manager"; the units of kubernetes/release.
 . ./maintenance/machines/add/machine.sh
@@ -11,7 +11,6 @@ prepare_for_binaries() {
 Description=kubelet: The Kubernetes Node Agent
 Wants=network-online.target
 After=network-online.target
-
 [Service]
 Environment="KUBELET_KUBECONFIG_ARGS=--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf --kubeconfig=/etc/kubernetes/kubelet.conf"
 Environment="KUBELET_CONFIG_ARGS=--config=/var/lib/kubelet/config.yaml"
@@ -22,7 +21,6 @@ ExecStart=$(command -v kubelet || echo "$place/kubelet") \$KUBELET_KUBECONFIG_AR
 Restart=always
 StartLimitInterval=0
 RestartSec=10
-
 [Install]
 WantedBy=multi-user.target
 END
