@@ -27,9 +27,13 @@ def told(home):
     """What the demo prints. Its control plane goes with the tests, unless somebody had it before."""
     there_before = places.NAME in api.names()
     env = {**os.environ, "HOME": str(home), "XDG_CACHE_HOME": str(cache.root().parent)}
-    yield subprocess.run(DEMO, env=env, capture_output=True, text=True, check=True, timeout=900)
-    if not there_before:
-        api.down(places.NAME)
+    try:
+        done = subprocess.run(DEMO, env=env, capture_output=True, text=True, check=False, timeout=900)
+        assert done.returncode == 0, done.stdout + done.stderr
+        yield done
+    finally:
+        if not there_before:
+            api.down(places.NAME)
 
 
 def test_demo_says_that_its_nodes_are_simulated_and_runs_every_step(told):

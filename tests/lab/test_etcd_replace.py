@@ -257,7 +257,7 @@ def test_learner_that_was_never_promoted_is_promoted(site):
 
     said = site.command(*REPLACE, node, "--yes", "--ssh", timeout_s=300)
 
-    assert "orchestrator runs" in refused.stderr
+    assert "orchestrator resume replace-member-" in refused.stderr
     assert "learner" in said.stderr
     site.command("resume", site.command.json("runs")["runs"][1]["id"], timeout_s=300)  # there is nothing left to do
 

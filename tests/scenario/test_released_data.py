@@ -9,7 +9,7 @@ import pytest
 
 from lab.installation import CHECKOUT
 from orchestrator.cli.main import main
-from tests.fakes.server import ApiServer, said
+from tests.fakes.server import ApiServer, ok, said
 
 COMMITS = ("8174201", "0dfe122")
 #: What the data has for the home directory, and for the API server.
@@ -37,6 +37,7 @@ def commit(request, tmp_path, monkeypatch):
         files.extractall(tmp_path, filter="data")
         for method in ("GET", "WATCH", "POST", "PUT", "PATCH", "DELETE"):
             api.on(method, "/*", said(403, "forbidden", reason="Forbidden"))
+        api.on("GET", "/readyz", ok())  # otherwise commands wait for a server that seems to be starting
         for pattern in ("**/*.json*", "**/*.yaml", "**/crontab"):
             for file in tmp_path.glob(pattern):
                 if "exports" not in file.parts:

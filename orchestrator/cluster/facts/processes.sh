@@ -14,10 +14,12 @@ programs() {
     sed 's#.*/\([0-9]*\)/exe$#\1#' | sort -n
 }
 pids_of() (
+  candidates=$(programs "$1")
+  [ -n "$candidates" ] || exit 0
   stated=$(cat "/etc/kubernetes/manifests/$1.yaml" /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null |
     sed -n 's/^  uid: *//p')
   others=$(sed -n "s/^  name: *\($1-[^ ]*\).*/\1/p" /etc/kubernetes/manifests/*.yaml 2> /dev/null) || true
-  for process in $(programs "$1"); do
+  for process in $candidates; do
     uid=$(sed -n -E 's#.*pod([0-9a-f]{8}[-_0-9a-f]{24,28})([./].*)?$#\1#p' "/proc/$process/cgroup" 2> /dev/null |
       sed 1q | tr _ -)
     case $uid in "") continue ;; *-*) [ "$uid" = "$stated" ] || continue ;; esac

@@ -55,7 +55,6 @@ class PackageFacts(StepFacts, frozen=True, kw_only=True):
     installed: dict[str, str] = {}  # package -> its version
     held: list[str] = []  # including dependencies, because the installation may change them
     whole: bool = False  # all of them are completely installed
-    unfinished: bool = False  # the package manager was interrupted
     source: str = "apt"  # the name of the `ProgramSource`
     sources: list[str] = []  # the files that configure the repository
     trace: str = "absent"  # the `JobStatus.state` of the command
@@ -71,7 +70,6 @@ def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
         installed={name: str(p.version and replace(p.version, vendor="")) for name, p in installed.items()},
         held=sorted(name for name, p in host.packages.items() if p.held and name in related),
         whole=all(p.whole for p in installed.values()) and len(installed) == len(step.params.packages),
-        unfinished=bool(host.unfinished),
         source=host.source,
         sources=[source.path for source in host.sources if source.used],
         trace=job.state,

@@ -27,6 +27,7 @@ if [ -n "$programs" ]; then
   restore_tool=$(echo "$programs" | tr : '\n' | while read -r at; do bundled_restore_tool "$at"; done | sed 1q)
 else
   mount_member_image; find_member_restore_tool
+  export ORCHESTRATOR_MEMBER_ROOT="$root"
 fi
 for name in etcd etcdctl etcdutl; do
   if [ "$name" = etcdutl ]; then program=${restore_tool:-$(command -v etcdutl)}; else program=$(place_of "$name"); fi

@@ -518,14 +518,14 @@ def waiting(stand, *words):
 
 
 def test_temporary_server_exits_if_the_command_is_killed(stand):
-    process, shell = waiting(stand, "extract", "deploy", "shop/web")
+    process, _ = waiting(stand, "extract", "deploy", "shop/web")
+    assert stand.left
+
     process.kill()
     process.communicate()
     (stand.place / "never-ready").unlink()
 
-    until(lambda: not alive(shell))
-
-    assert stand.left == []
+    until(lambda: stand.left == [])
 
 
 def test_temporary_server_exits_if_its_shell_is_killed(stand):
