@@ -57,6 +57,12 @@ def test_token_is_deleted_with_the_node_of_a_failed_attempt(host, node, deleted)
     assert objects == ["secret bootstrap-token-abc123", *deleted]
 
 
+def test_label_with_spaces_reaches_kubectl_as_one_argument(host):
+    host.program("kubectl", 'for last; do :; done; echo "$last"')
+
+    assert host.invoke(f"{ADD}/run_kubectl.sh", arguments=["label", "node", "n1", "a=b c"]).stdout == "a=b c\n"
+
+
 @pytest.mark.parametrize(
     ("stubborn", "listener", "waited_s", "closes"),
     [(False, "", 0, False), (True, "", 4, True), (True, "load balancer", 4, False), (True, "API server", 30, False)],

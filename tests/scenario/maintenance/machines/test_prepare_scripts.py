@@ -276,6 +276,22 @@ def test_an_apt_source_with_a_password_stays_as_private_as_it_was(plane, host, p
     assert host.path(source).stat().st_mode & 0o777 == 0o600
 
 
+def test_rpms_are_installed_with_dnf_and_undo_removes_only_the_new_ones(host, prepare):
+    host.path("/bin/apt-get").unlink()
+    host.write("/etc/os-release", 'ID=rocky\nID_LIKE="rhel centos fedora"\n')
+    host.write("/etc/yum.repos.d/kubernetes.repo", "[kubernetes]\nbaseurl=https://a/core:/stable:/v1.36/rpm/\n")
+    host.path("/var/cache/dnf").mkdir(parents=True)
+    host.write("/rpms", "bash 5\n")
+    host.program("rpm", '[ "$1" != -qa ] || cat /rpms')
+    host.program("dnf", 'case "$*" in *repoquery*) echo kubeadm ;; *" install "*) echo kubelet 1 >> /rpms ;; esac')
+
+    prepare()
+    host.do(UNDO, "add-1")
+
+    assert any(" install " in call and "kubelet-1.36.3" in call for call in host.calls("dnf"))
+    assert [call for call in host.calls("rpm") if "--erase" in call] == ["rpm --erase kubelet"]
+
+
 # ---- after the next boot ----------------------------------------------------------------------------------------
 
 

@@ -189,8 +189,9 @@ def test_service_joins_with_a_temporary_drop_in_while_api_servers_keep_running()
 )
 def test_drop_in_must_list_the_current_members(facts, decision):
     now = {"speaker": "a", "new": "c1", "cluster": "all", "joins": ""} | facts
+    host = {"joins": now.pop("joins"), "listed": now}
 
-    assert isinstance(decision_of(steps.JoinByUnit(), now, step_of("member.join"), {"begun": {}}), decision)
+    assert isinstance(decision_of(steps.JoinByUnit(), host, step_of("member.join"), {"begun": {}}), decision)
 
 
 def test_a_service_that_does_not_respond_is_reported_with_its_journal():
