@@ -82,7 +82,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
 
     undecryptable = site.command(*ROLLBACK, "--old-settings", code=20, timeout_s=PATIENCE_S).stderr
     unknown = site.command(*ROLLBACK, code=20, timeout_s=PATIENCE_S).stderr
-    assert "--accept undecryptable-data" in undecryptable
+    assert "--accept UndecryptableData" in undecryptable
     assert NEW_FLAG.partition("=")[0] in unknown.partition("does not know")[2]
 
     # With the flag, the older API server does not start.
@@ -118,7 +118,7 @@ def test_rollback_onto_older_data_checks_the_keys_and_keeps_etcd_flags(site):
     write(site, KEYS, configuration(provider("aescbc", k1=KEY), IDENTITY))
     undisturbed(site.command, (*ROLLBACK, site.plane))
 
-    assert "--accept undecryptable-data" in plain_data
+    assert "--accept UndecryptableData" in plain_data
     assert server_version(site) == f"v{OLD}"
     flags = site.access.ssh(site.plane, "cat /proc/$(pidof etcd)/cmdline /proc/$(pidof kube-apiserver)/cmdline")
     assert {quota, ENCRYPTION, "--experimental-initial-corrupt-check=true"} <= set(flags.split("\0"))
