@@ -70,7 +70,8 @@ def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
     for name in _without_kind(nodes):
         if name not in known:
             close = difflib.get_close_matches(name, known)
-            hint = f"did you mean {' or '.join(close)}?" if close else f"the nodes are {names(known, _MOST_LISTED)}"
+            listed = f"the nodes are {names(known, _MOST_LISTED)}" if known else "the cluster has no nodes"
+            hint = f"did you mean {' or '.join(close)}?" if close else listed
             raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=hint)
     return _without_kind(nodes)
 

@@ -16,7 +16,7 @@ ASK_S = 30.0
 #: The host's name, and its cluster's CA. Only root may read that with k3s and RKE2, and on hardened hosts. No password
 #: is sent to a host that is not recognized yet.
 _ASK = 'uname -n; set -- sh -c "$1"; { "$@" | grep . || sudo -n "$@"; } 2> /dev/null'
-ASK_IDENTITY = tuple(command_line(_ASK, [script(__file__, "facts/authorities.sh")]))
+ASK_IDENTITY = tuple(command_line(_ASK, [script(__file__, "facts/ca_certificates.sh")]))
 
 
 def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: Machine, boot_id: str) -> None:

@@ -22,11 +22,17 @@ def facts_for(action, values):
     """The facts that an action's `decide` takes. Those that are not given are empty, and others are ignored."""
     if isinstance(values, msgspec.Struct):
         return values
-    owner = next(base for base in type(action).__mro__ if "decide" in vars(base))
-    kind = owner.decide.__annotations__["facts"]
-    if isinstance(kind, str):  # the module postpones its annotations
-        kind = eval(kind, vars(sys.modules[owner.__module__]), vars(owner))
+    kind = annotation_of(type(action), "decide", "facts")
     return msgspec.convert({**_empty(kind), **values}, kind)
+
+
+def annotation_of(action_type, method, name):
+    """The type of a method's parameter, or of its `return` value."""
+    owner = next(base for base in action_type.__mro__ if method in vars(base))
+    kind = getattr(owner, method).__annotations__[name]
+    if isinstance(kind, str):  # the module postpones its annotations
+        return eval(kind, vars(sys.modules[owner.__module__]), vars(owner))
+    return kind
 
 
 def decision_of(action, facts, step, previous):

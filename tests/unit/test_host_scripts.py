@@ -15,7 +15,7 @@ ROOT = Path(orchestrator.__file__).parent
 MAY_NAME_DEFAULTS = (
     "cluster/facts/layout.sh",
     "cluster/facts/describe_layout.sh",
-    "cluster/facts/authorities.sh",
+    "cluster/facts/ca_certificates.sh",
     "commands/certificates/describe_host.sh",
     "maintenance/machines/remove/list_left.sh",
     "maintenance/machines/add/",

@@ -1,7 +1,6 @@
 """The facts that releases stored in their journals fit today's types, so that their runs can be resumed and undone."""
 
 import json
-import sys
 
 import msgspec
 import pytest
@@ -9,11 +8,11 @@ import pytest
 from lab.installation import CHECKOUT, RELEASES
 from orchestrator.engine.actions import action_types
 from orchestrator.engine.plan import read_facts
+from tests.fakes.steps import annotation_of
 
 
 def facts_type(action):
-    owner = next(base for base in action_types()[action].__mro__ if "probe" in vars(base))
-    return eval(owner.probe.__annotations__["return"], vars(sys.modules[owner.__module__]), vars(owner))
+    return annotation_of(action_types()[action], "probe", "return")
 
 
 @pytest.mark.parametrize("commit", RELEASES)
