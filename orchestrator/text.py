@@ -16,6 +16,8 @@ _MARKS = (
 #: How many names a line lists before it counts the rest.
 NAMES = 5
 
+#: Source: ECMA-48, 5.4, control sequences, such as colors.
+COLORS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 _PASSWORD = re.compile(r"(://[^/@\s]*:)[^/@\s]*@")
 
 
@@ -99,6 +101,12 @@ def size(size_bytes: float) -> str:
     if size_bytes >= 1e9:
         return f"{size_bytes / 1e9:.1f} GB"
     return f"{size_bytes / 1e6:.0f} MB" if size_bytes >= 1e6 else f"{size_bytes / 1e3:.0f} kB"
+
+
+def printable_line(text: str) -> str:
+    """Return a program's output as one line, without colors, control characters and passwords in URLs."""
+    words = COLORS.sub("", without_passwords(text)).split()
+    return "".join(filter(str.isprintable, " ".join(words)))
 
 
 def decode_text(content: bytes) -> str:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import difflib
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,9 @@ _STRAY = {
 
 #: What PyYAML raises. ValueError: a date that does not exist.
 _ERRORS = (yaml.YAMLError, ValueError, RecursionError)
+
+#: How people write booleans, in lower case.
+BOOLEANS = {**dict.fromkeys(("true", "yes", "on", "1"), True), **dict.fromkeys(("false", "no", "off", "0"), False)}
 
 #: The line, counted from 0, and what is wrong there.
 Mistake = tuple[int, str]
@@ -107,6 +111,12 @@ def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
         return root, yaml.SafeLoader("").construct_document(root) if root else None, mistakes
     except _ERRORS as err:
         return root, None, [*mistakes, _mistake(err, text)]
+
+
+def near(name: str, known: Iterable[str]) -> str:
+    """Suggest the known name that is most like a misspelled one; "" if none is."""
+    close = difflib.get_close_matches(name.lower(), list(known), n=1)
+    return f": did you mean `{close[0]}`?" if close else ""
 
 
 def _mistake(err: Exception, text: str) -> Mistake:

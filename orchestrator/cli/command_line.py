@@ -33,6 +33,8 @@ _SELECTING = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
 #: For the dry run of a playbook step: the file and line of the step.
 STEP_PLACE = "ORCHESTRATOR_STEP_PLACE"
+#: A command with this option takes its value also as the words after `--`.
+TRAILING_COMMAND = "--command"
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +104,21 @@ def find_command(root: Any, words: Sequence[str]) -> tuple[Any, tuple[str, ...]]
 def option_names(command: Any) -> frozenset[str]:
     """Return the first name of each option of a command."""
     return frozenset(p.opts[0] for p in command.params if p.param_type_name == "option")
+
+
+def with_trailing_command(root: Any, words: Sequence[str]) -> list[str]:
+    """Turn the words after `--` into the value of `--command`, if the command has that option and it is not given.
+
+    The parser would mix them up with the arguments before `--`.
+    """
+    if "--" not in words:
+        return list(words)
+    end = words.index("--")
+    command, _ = find_command(root, words)
+    is_given = any(word.partition("=")[0] == TRAILING_COMMAND for word in words[:end])
+    if is_given or TRAILING_COMMAND not in option_names(command):
+        return list(words)
+    return [*words[:end], f"{TRAILING_COMMAND}={shlex.join(words[end + 1 :])}"]
 
 
 def root_command() -> Any:

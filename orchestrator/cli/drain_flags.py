@@ -16,6 +16,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
+from orchestrator.maintenance.eviction.interrupts import parse_workloads
 from orchestrator.maintenance.eviction.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
 
 #: The heading of these options in the help.
@@ -83,6 +84,14 @@ EvictLast = Annotated[
         help="Evict pods with these labels after all others. Repeat it to evict several groups in order.",
     ),
 ]  # fmt: skip
+Interrupt = Annotated[
+    list[str] | None,
+    drain_option(
+        "--interrupt", metavar="NAMESPACE/NAME",
+        help="Accept downtime of this workload: delete its pods last, despite its PDB, and wait until it is back. "
+        "Can be repeated.",
+    ),
+]  # fmt: skip
 MaxUnavailable = Annotated[
     str,
     drain_option(
@@ -123,6 +132,7 @@ class DrainFlags:
     move_first_of: MoveFirstOf = None
     wait_for_jobs: WaitForJobs = "0"
     evict_last: EvictLast = None
+    interrupt: Interrupt = None
     eviction_requests: EvictionRequests = RequestMode.OFF
     accept: Accept = None
     despite: Despite = None
@@ -147,6 +157,7 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         evict_last=last_groups(drains.evict_last),
         eviction_requests=drains.eviction_requests is RequestMode.AUTO,
         despite=accepted_risks(drains.accept, drains.despite),
+        interrupt=parse_workloads(split(drains.interrupt)),
     )
 
 

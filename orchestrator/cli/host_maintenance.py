@@ -1,4 +1,4 @@
-"""What `os-upgrade` and `reboot` share: their flags, and how they run."""
+"""What `os-upgrade`, `reboot` and `node run` share: their flags, and how they run."""
 
 from __future__ import annotations
 
@@ -11,23 +11,26 @@ from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.context import application, split
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common, Quiet
 from orchestrator.cli.output import discard, say
+from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance import findings as maintenance_findings
 from orchestrator.maintenance.eviction.params import AT_RISK
-from orchestrator.maintenance.findings import accept_flags, finding_list, findings_text, refusal
+from orchestrator.maintenance.findings import finding_list, findings_text, refuse_unaccepted
 from orchestrator.maintenance.health.soak_steps import Soak
 from orchestrator.maintenance.machines.add.command import check_accepted
+from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import durations, estimated_duration, step_name
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
 from orchestrator.maintenance.system import command as maintenance
 from orchestrator.maintenance.system import output as report
+from orchestrator.maintenance.system.host_command import KIND, VERSION_SKEW, HostCommand
 from orchestrator.maintenance.system.options import HostOptions, SystemOptions
 from orchestrator.maintenance.system.readiness import ACCEPTABLE
 from orchestrator.maintenance.system.reboot_steps import Reboot
@@ -65,7 +68,7 @@ SHORTEST_REBOOT_S = 60.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MaintenanceFlags:
-    """The options of both commands."""
+    """The options of all three commands."""
 
     max_unavailable: MaxUnavailable = 1
     canary: Canary = 0
@@ -85,6 +88,22 @@ class WorkerStrategy:
     files: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class _Wording:
+    """How one of the commands is called in different places."""
+
+    command: str
+    kind: str  # of its runs
+    reason: str  # on cordons
+    run: str  # in a refusal
+    done: str  # the outcome in JSON
+
+
+_UPDATES = _Wording("os-upgrade", "os-upgrade", "operating system updates", "the OS upgrade", "updated")
+_REBOOT = _Wording("reboot", "reboot", "reboot", "the reboot", "rebooted")
+_COMMAND = _Wording("node run", KIND, "node run", "the command", "finished")
+
+
 def maintain_hosts(
     selection: NodeSelection,
     hosts: HostOptions,
@@ -92,21 +111,22 @@ def maintain_hosts(
     *,
     flags: MaintenanceFlags,
     drains: DrainFlags,
+    hooks: HookFlags,
     common: Common,
 ) -> None:
-    """Build the plan, confirm it, and run it. Without a selection of packages, nodes are only rebooted."""
+    """Build the plan, confirm it, and run it. Without packages or a command, nodes are only rebooted."""
     selection.check()
     if flags.soak != "0" and not flags.canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
     accept = _accepted(flags.accept)
-    updates = hosts.selection is not None
-    kind = "os-upgrade" if updates else "reboot"
+    wording = _COMMAND if hosts.command else _UPDATES if hosts.selection else _REBOOT
+    kind, node_hooks, settings = wording.kind, read_hooks(hooks), roll_settings()
     soak_s, reboot_timeout_s = duration(flags.soak, "--soak"), duration(flags.reboot_timeout, "--reboot-timeout")
     if reboot_timeout_s < SHORTEST_REBOOT_S:
         text = f'--reboot-timeout "{flags.reboot_timeout}" is too short: a host may take minutes to boot'
         raise BadUsage(text, remedy="use 5m or more, or the default of 20m")
     params, drain_timeout_s = drain_params(drains), duration(drains.drain_timeout, "--drain-timeout") or None
-    metadata = run_metrics.begin(flags.metrics_file, common, command=kind)
+    metadata = run_metrics.begin(flags.metrics_file, common, command=wording.command)
     app, log = application(common, quiet=flags.quiet), discard if flags.quiet else say
     options = SystemOptions(
         name=runs.plan_name(kind, app.clock.wall()),
@@ -114,7 +134,7 @@ def maintain_hosts(
         flags=params,
         drain_timeout_s=drain_timeout_s,
         max_unavailable=flags.max_unavailable,
-        reason="operating system updates" if updates else "reboot",
+        reason=wording.reason,
         reboot_timeout_s=reboot_timeout_s,
         kind=kind,
         nodes=selection.resolve(app),
@@ -125,11 +145,11 @@ def maintain_hosts(
         accept=accept,
         canary=flags.canary,
         soak_s=soak_s,
+        hooks=node_hooks,
+        settings=settings,
     )
     prepared = maintenance.prepare(app, options, log)
-    if unaccepted := maintenance_findings.unaccepted(prepared.findings, accept):
-        why, remedy = refusal(unaccepted, "the OS upgrade" if updates else "the reboot")
-        raise Refused(why, remedy=remedy, with_flags=accept_flags(unaccepted))
+    refuse_unaccepted(prepared.findings, accept, wording.run)
     took = durations(run for previous in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(previous))
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
         log(report.text(prepared.work, took))
@@ -144,21 +164,24 @@ def maintain_hosts(
     summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
-    done = "updated" if updates else "rebooted"
-    perform.finish(app, outcome, common.output, done, more=more, table=last_lines(app, prepared.work, outcome))
+    table = last_lines(app, prepared.work, outcome, hosts.command)
+    perform.finish(app, outcome, common.output, wording.done, more=more, table=table)
 
 
 def _accepted(values: list[str] | None) -> tuple[str, ...]:
     """Return the accepted checks. Other names are passed on to kubeadm, whose checks run on new machines."""
     kubeadm_checks = [name for name in split(values) if "=" not in name and name != AT_RISK]
     check_accepted(kubeadm_checks)
-    return accepted_names(values, (*kubeadm_checks, *ACCEPTABLE), limited=(AT_RISK,))
+    return accepted_names(
+        values, (*kubeadm_checks, *ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW), limited=(AT_RISK,)
+    )
 
 
-def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome) -> str:
+def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
     """Return the result of a run; "" to use the generic result of a dry run."""
     if work.idle:
         state = "already up to date" if any(host.system for host in work.hosts.values()) else "no reboot is pending"
+        state = f"already at {command.kubelet_version}" if command else state
         return f"Nothing to do on {names(list(work.hosts))}: {state}.{perform.suffix(app)}"
     if not outcome.run:
         return ""

@@ -52,9 +52,6 @@ Files = Annotated[
         help="Install binaries instead of packages: a directory, archive, URL or image:NODE-IMAGE. Can be repeated.",
     ),
 ]  # fmt: skip
-HookTimeout = Annotated[
-    str, typer.Option("--hook-timeout", metavar="DURATION", rich_help_panel="Hooks", help="Timeout for each hook.")
-]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

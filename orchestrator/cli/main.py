@@ -86,8 +86,9 @@ def _report_exit(code: int, error: str) -> None:
 def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int, str]:
     """Run a command line. Return the exit code and the error, "" without one."""
     name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
-    words = [_bare_dry_run(a) for a in arguments]
     command = _command()
+    arguments = command_line.with_trailing_command(command, arguments)
+    words = [_bare_dry_run(a) for a in arguments]
     command_line.process.use(command_line.CommandLine(name, command, tuple(arguments), make_app=make_app))
     try:
         code: int = command(args=words, prog_name=name, standalone_mode=False) or 0

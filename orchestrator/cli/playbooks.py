@@ -65,7 +65,7 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
     The error lists each mistake with its line.
     """
     text = read_text(path, kind="playbook", remedy=_list_hint())
-    playbook, mistakes = parse(text, given)
+    playbook, mistakes = parse(text, given, path)
     words: dict[int, tuple[str, ...]] = {}
     root = root_command()
     for number, task in enumerate(playbook.tasks, start=1):  # several steps can share a line

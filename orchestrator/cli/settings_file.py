@@ -22,6 +22,8 @@ from orchestrator.cluster.services import check_destination
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.checks import settings as roll
+from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.eviction.params import MoveFirst, parse_exceptions
 from orchestrator.maintenance.storage import retention
@@ -53,7 +55,7 @@ class Services(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="
 
 
 class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
-    """The whole file. Each key stands for the flag of that name."""
+    """The whole file. Each key stands for the flag of that name. `checks.settings` reads the other keys."""
 
     ssh: bool | msgspec.UnsetType = msgspec.UNSET
     owner: str | msgspec.UnsetType = msgspec.UNSET
@@ -63,6 +65,9 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     wait_for_jobs: str | msgspec.UnsetType = msgspec.UNSET
     evict_last: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     eviction_requests: RequestMode | msgspec.UnsetType = msgspec.UNSET
+    before_node: str | msgspec.UnsetType = msgspec.UNSET
+    after_node: str | msgspec.UnsetType = msgspec.UNSET
+    hooks_on_node: bool | msgspec.UnsetType = msgspec.UNSET
     backup: Backup = Backup()
     services: Services = Services()
 
@@ -77,6 +82,9 @@ VARIABLES = {
     "wait-for-jobs": "ORCHESTRATOR_WAIT_FOR_JOBS",
     "evict-last": "ORCHESTRATOR_EVICT_LAST",
     "eviction-requests": "ORCHESTRATOR_EVICTION_REQUESTS",
+    "before-node": "ORCHESTRATOR_BEFORE_NODE",
+    "after-node": "ORCHESTRATOR_AFTER_NODE",
+    "hooks-on-node": "ORCHESTRATOR_HOOKS_ON_NODE",
     "backup.to": "ORCHESTRATOR_BACKUP_TO",
     "backup.recipients": "ORCHESTRATOR_BACKUP_RECIPIENTS",
     "backup.keep": "ORCHESTRATOR_BACKUP_KEEP",
@@ -91,13 +99,15 @@ VARIABLES = {
 def settings(path: Path) -> dict[str, Any]:
     """Read a settings file. Return its values, keyed by the equivalent environment variables.
 
-    An error includes the file and the line number.
+    The `RollSettings` have no variable, and are under `health-checks`. An error includes the file and the line number.
     """
-    read, wrong = _parse(path)
+    read, rolling, wrong = _parse(path)
     if wrong:
         line, what = wrong[0]
         raise BadUsage(f"{path}:{line + 1}: {what}", remedy=suggest.orchestrator("help settings"))
     values = {variable: attrgetter(key.replace("-", "_"))(read) for key, variable in VARIABLES.items()}
+    if rolling != RollSettings():
+        values[roll.CHECKS] = rolling
     return {
         variable: list(value) if isinstance(value, tuple) else value
         for variable, value in values.items()
@@ -107,23 +117,27 @@ def settings(path: Path) -> dict[str, Any]:
 
 def mistakes(path: Path) -> list[str]:
     """Return all mistakes of a settings file, such as `line 3: …`."""
-    return [f"line {line + 1}: {what}" for line, what in sorted(_parse(path)[1])]
+    return [f"line {line + 1}: {what}" for line, what in sorted(_parse(path)[2])]
 
 
 def schema() -> dict[str, Any]:
     """Return the JSON Schema of the file."""
     schema = msgspec.json.schema(SettingsFile)
+    schema["$defs"]["SettingsFile"]["properties"] |= roll.schema()
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "orchestrator.yaml", **schema}
 
 
-def _parse(path: Path) -> tuple[SettingsFile, list[Mistake]]:
+def _parse(path: Path) -> tuple[SettingsFile, RollSettings, list[Mistake]]:
     """Return what a file says, and its mistakes in the order in which they are found."""
     text = read_text(
         path, kind="settings file", remedy=f"check the path, or create it: {suggest.orchestrator('config init', path)}"
     )
     root, data, mistakes = load(text)
+    rolling, unusable = roll.read(root, path)
+    if isinstance(data, dict):
+        data = {key: value for key, value in data.items() if key not in roll.KEYS}
     read, wrong = _convert(root, {} if data is None else data)
-    return read, [*mistakes, *wrong, *_unusable_values(root, read)]
+    return read, rolling, [*mistakes, *wrong, *_unusable_values(root, read), *unusable]
 
 
 def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mistake]]:
@@ -198,6 +212,7 @@ def _explain(message: str) -> tuple[str, list[str | int]]:
     if unknown:
         near = unknown[1].strip().lower().replace("_", "-")
         known = {k for kind in (SettingsFile, Backup, Services) for k in kind.__struct_encode_fields__}
+        known.update(roll.KEYS)
         meant = f": did you mean `{near}`?" if near in known and near != unknown[1] else ""
         return f"`{unknown[1]}` is not a setting{meant}", [*steps, unknown[1]]
     if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", what):

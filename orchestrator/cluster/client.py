@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import json
+import os
 import platform
+import tempfile
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -23,12 +26,13 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.host import Completed, Host, check_result
 from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiNotFound, BadUsage
+from orchestrator.kube.addons import KubeAddons
 from orchestrator.kube.cluster import ApiReader, ApiWriter
 from orchestrator.kube.maintenance import KubeMaintenance
-from orchestrator.kube.model import Answer, Node
+from orchestrator.kube.model import Answer, Node, WebAnswer
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.shell import command_line
-from orchestrator.transport import detached
+from orchestrator.shell import command_line, invocation, script
+from orchestrator.transport import detached, web
 from orchestrator.transport.local import LocalTransport
 from orchestrator.transport.locate import network_address, provider_of
 from orchestrator.transport.machine import Machine
@@ -37,6 +41,8 @@ from orchestrator.transport.secrets import Secrets
 
 #: A host's answer is reused for this long, because a preview sends the same query for each step of a node.
 FRESH_S = 1.0
+#: The timeout of a health check's command.
+CHECK_S = 60.0
 
 
 def this_machine(clock: Clock) -> Machine:
@@ -125,7 +131,7 @@ class NodeHosts:
             self._answers = {key: value for key, value in self._answers.items() if key[0] != node}
 
 
-class ReadClient(KubeMaintenance):
+class ReadClient(KubeMaintenance, KubeAddons):
     """Implements `cluster.protocols.ClusterReader`."""
 
     def __init__(self, *cluster: Any, machines: NodeHosts, **options: Any) -> None:
@@ -141,6 +147,20 @@ class ReadClient(KubeMaintenance):
 
     def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:
         return self._machines.ask(self._host(node), node, query, words, stdin)
+
+    def read_url(self, url: str) -> WebAnswer:
+        return web.read(url, self._clock.wall())
+
+    def run_check(self, command: str, directory: str) -> Completed:
+        # Source: kubectl, "Merging kubeconfig files": the first file that sets `current-context` wins.
+        choice = self._session.choice
+        with tempfile.NamedTemporaryFile("w", prefix="orchestrator-context-") as context:
+            json.dump({"apiVersion": "v1", "kind": "Config", "current-context": choice.context}, context)
+            context.flush()
+            files = [context.name, *(str(file.absolute()) for file in choice.files)] if choice.files else []
+            check = script(__file__, "run_check.sh")
+            argv = invocation(check, directory=directory, kubeconfig=os.pathsep.join(files), command=command)
+            return this_machine(self._clock).run(argv, timeout_s=CHECK_S, sudo=False)
 
     def layout(self, node: str) -> HostLayout:
         return self._machines.layouts.of(self._machines.machine(self, node))
@@ -218,6 +238,7 @@ class WriteClient(ReadClient, ApiWriter):
         *,
         timeout_s: float,
         restart: bool = False,
+        once: bool = False,
         on_line: Callable[[str], None] | None = None,
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
@@ -225,7 +246,7 @@ class WriteClient(ReadClient, ApiWriter):
         machine, unit = self._machines.machine(self, node), detached.Unit(job.plan, job.step)
         state, rc = detached.state(machine, unit)
         host = self._host(node)
-        if state in ("late", "vanished") or (state == "ended" and (rc or restart)):
+        if not once and (state in ("late", "vanished") or (state == "ended" and (rc or restart))):
             detached.clean(host, unit)
 
         def run(on_line: Callable[[str], None] | None) -> Completed:
@@ -234,9 +255,12 @@ class WriteClient(ReadClient, ApiWriter):
             )
 
         try:
-            return host.recording(argv, run, on_line=on_line) if isinstance(host, RecordingHost) else run(on_line)
+            done = host.recording(argv, run, on_line=on_line) if isinstance(host, RecordingHost) else run(on_line)
         finally:
             self._machines.invalidate_cache(node)
+        if once and done.rc:
+            detached.clean(host, unit)
+        return done
 
     def objects(self) -> ApiObjects:
         return ApiObjects(self._session, self._clock, self._sink, patience_s=self._patience_s)

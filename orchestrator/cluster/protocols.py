@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
 from orchestrator.engine.host import Completed, Host
-from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal
+from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal, LoadBalancer, WebAnswer
 from orchestrator.kube.protocols import KubeReader, KubeWriter
 
 if TYPE_CHECKING:
+    from orchestrator.kube.discovery import ResourceType
     from orchestrator.kube.objects import ApiObjects
 
 
@@ -39,8 +40,36 @@ class JobStatus:
         return self.state == "ended" and self.rc == 0
 
 
-class ClusterReader(KubeReader, Protocol):
+class CheckSource(Protocol):
+    """What health checks read."""
+
+    def api_groups(self) -> frozenset[str]:
+        """Return the names of the API groups."""
+
+    def resource_types(self) -> tuple[ResourceType, ...]:
+        """Return the kinds whose objects can be listed."""
+
+    def manifests(self, path: str, *, selector: str = "", name: str = "") -> list[dict[str, Any]]:
+        """List objects of any kind: all, by label selector, or the one with this name."""
+
+    def read_service(self, namespace: str, service: str, path: str) -> WebAnswer:
+        """Send one GET request to `[https:]NAME:PORT` through the API server's proxy."""
+
+    def read_url(self, url: str) -> WebAnswer:
+        """Send one GET request from this machine."""
+
+    def run_check(self, command: str, directory: str) -> Completed:
+        """Run the user's shell command on this machine. kubectl in it reaches this cluster."""
+
+
+class ClusterReader(KubeReader, CheckSource, Protocol):
     """Reads a cluster and its hosts."""
+
+    def load_balancers(self) -> tuple[LoadBalancer, ...]:
+        """List the Services of type LoadBalancer."""
+
+    def deschedulers(self) -> tuple[str, ...]:
+        """Return `namespace/name` of each active descheduler, as far as the user may list them."""
 
     def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:
         """Run a query on the node's host, with a file of this machine as input. The answer may be two seconds old."""
@@ -114,6 +143,7 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
         *,
         timeout_s: float,
         restart: bool = False,
+        once: bool = False,
         on_line: Callable[[str], None] | None = None,
         waiting: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
@@ -121,6 +151,8 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
 
         A command that still runs is found again. A command that failed before is started again. With `restart`, a
         command that succeeded is also started again, because its changes were undone.
+
+        With `once`, a command only starts again after a call has returned its failure.
         """
 
     def objects(self) -> ApiObjects:

@@ -20,8 +20,11 @@ from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
     CORDON_ANNOTATION,
+    EXCLUDE_FROM_BALANCERS,
+    EXCLUSION_ANNOTATION,
     MOVE_ANNOTATION,
     REPLACES_ANNOTATION,
+    BalancerExclusion,
     Budget,
     CordonRecord,
     Deployment,
@@ -452,6 +455,17 @@ class ApiWriter(_ChangeRequests):
 
         self._readings.clear()
         self._retried(retry.API_WRITE, attempt)
+
+    def exclude_from_balancers(self, node: Node, exclusion: BalancerExclusion | None) -> None:
+        metadata = {
+            "uid": node.uid,
+            "labels": {EXCLUDE_FROM_BALANCERS: "true" if exclusion else None},
+            "annotations": {EXCLUSION_ANNOTATION: msgspec.json.encode(exclusion).decode() if exclusion else None},
+        }
+        path, what = f"/api/v1/nodes/{quote(node.name)}", f"change the labels of node {node.name}"
+        request = {"body": {"metadata": metadata}, "content_type": MERGE_PATCH}
+        self._retried(retry.API_WRITE, lambda: self._attempt("PATCH", path, what, **request))
+        self._readings.pop(f"node/{node.name}", None)
 
     def add_taint(self, node: Node, taint: Taint) -> None:
         self._taint(node, taint, [taint])

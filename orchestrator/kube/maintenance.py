@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import msgspec
@@ -17,9 +16,6 @@ from orchestrator.kube import metrics
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal
 from orchestrator.kube.wire import ListObject, Wire, read_status
-
-if TYPE_CHECKING:
-    from orchestrator.kube.session import Response
 
 #: The timeout of the request that checks whether the API server is up.
 GLANCE_S = 5.0
@@ -138,7 +134,7 @@ class KubeMaintenance(ApiReader):
         except ApiNotFound:
             return None
         at = self._parse(_LEASE, answer, what).spec.renew_time
-        return LeaseRenewal(at.timestamp(), _server_time(answer, self._clock.wall())) if at else None
+        return LeaseRenewal(at.timestamp(), server_time(answer.headers, self._clock.wall())) if at else None
 
     def ping_api(self) -> None:
         """Make one authenticated request, without retries.
@@ -229,10 +225,10 @@ class KubeMaintenance(ApiReader):
                         yield f"{entry.api_version}/{resource.name}", entry.manager, key
 
 
-def _server_time(answer: Response, otherwise: float) -> float:
-    """Return when the API server responded, by its own clock, to the second; `otherwise` if unknown."""
+def server_time(headers: Mapping[str, str], otherwise: float) -> float:
+    """Return when a server responded, by its own clock, to the second; `otherwise` if unknown."""
     # Source: RFC 9110, `Date`; every API server response has one.
     try:
-        return parsedate_to_datetime(answer.headers.get("Date", "")).timestamp()
+        return parsedate_to_datetime(headers.get("Date", "")).timestamp()
     except ValueError:
         return otherwise

@@ -19,6 +19,10 @@ CORDON_ANNOTATION = "kube-orchestrator.io/cordon"
 MOVE_ANNOTATION = "kube-orchestrator.io/move"
 #: The annotation of a pod that replaces one that moved. Its value is the old pod's name.
 REPLACES_ANNOTATION = "kube-orchestrator.io/replaces"
+#: The label that takes a node out of external load balancers, whatever its value.
+EXCLUDE_FROM_BALANCERS = "node.kubernetes.io/exclude-from-external-load-balancers"
+#: The annotation of a node on which a run has set that label, as the JSON of a BalancerExclusion.
+EXCLUSION_ANNOTATION = "kube-orchestrator.io/balancer-exclusion"
 #: The key of the taint that all nodes have from `cluster stop` until `cluster start` has finished.
 CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
@@ -212,6 +216,14 @@ class CordonRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class BalancerExclusion:
+    """Which run took a node out of load balancers, and when, as recorded on the node."""
+
+    run: str
+    at: float
+
+
+@dataclass(frozen=True, slots=True)
 class FieldManager:
     """Who last set a field, by the object's managedFields. Only a hint."""
 
@@ -263,6 +275,7 @@ class Node:
     created: float = 0.0
     attached_volumes: tuple[str, ...] = ()  # the volumes that the control plane has attached to the node
     conditions: Mapping[str, NodeCondition] = field(default_factory=dict)  # the conditions by type
+    exclusion: BalancerExclusion | None = None  # None unless a run has taken the node out of load balancers
 
     @classmethod
     def at(cls, name: str, address: str, provider_id: str = "") -> Self:
@@ -398,6 +411,23 @@ class Service:
     headless: bool = False  # clients find the pods by DNS
     namespace: str = ""
     name: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class LoadBalancer:
+    """A Service of type LoadBalancer."""
+
+    service: str  # `namespace/name`
+    local: bool = False  # `externalTrafficPolicy: Local`: only the nodes with its pods serve
+    nodes: frozenset[str] | None = None  # those nodes, if it is `local` and its endpoints can be read
+
+
+@dataclass(frozen=True, slots=True)
+class WebAnswer:
+    """A successful HTTP response."""
+
+    body: bytes
+    at: float  # when it was sent, by the server's clock
 
 
 @dataclass(frozen=True, slots=True)

@@ -65,6 +65,7 @@ DRAIN = (
     *rules("", "pods", "list watch"),
     *rules("", "pods/eviction", "create"),
     *rules("", "pods", "delete", flag="--disable-eviction"),
+    *rules("", "pods", "delete", flag="--interrupt"),
     *rules(_LIFECYCLE, "evictionrequests", "create", flag=_BY_REQUESTS),
     *WITHDRAWAL,
     *rules("apps", "daemonsets", "get"),
@@ -84,20 +85,32 @@ def with_forecast(*needed: Rule) -> tuple[Rule, ...]:
     return tuple(dict.fromkeys((*needed, *FORECAST)))
 
 
+#: For the built-in health checks. They are only needed in clusters that have these CRDs.
+STORAGE_CHECKS = (
+    *rules("ceph.rook.io", "cephclusters", "list", optional=True),
+    *rules("longhorn.io", "volumes", "list", optional=True),
+)
+#: To find a descheduler. Deployments are part of the forecast.
+DESCHEDULER = rules("batch", "cronjobs", "list", optional=True)
 #: Maintenance waits until these components have a leader.
 LEADERS = ("kube-controller-manager", "kube-scheduler")
+#: To record the availability of workloads, and to check the leaders.
+HEALTH = (
+    *rules("apps", "deployments", "watch", optional=True),
+    *rules("apps", "statefulsets", "watch", optional=True),
+    *rules("apps", "replicasets", "watch", optional=True),
+    *(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name)),
+)
 #: To take nodes out of service one at a time, with health checks in between.
 MAINTENANCE = with_forecast(
     *FINDING,
     *DRAIN,
     *CONTROLLERS,
-    *rules("apps", "deployments", "watch", optional=True),
-    *rules("apps", "statefulsets", "watch", optional=True),
-    *rules("apps", "replicasets", "watch", optional=True),
+    *HEALTH,
     *rules(*LEASE_KIND, "get", namespace="kube-node-lease"),
-    *(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name)),
     *rules("", "nodes/proxy", "get", optional=True),
     *MOVES,
+    *STORAGE_CHECKS,
 )
 #: To read kubeadm's configuration.
 KUBEADM = rules("", "configmaps", "get", namespace=NAMESPACE, name="kubeadm-config")
@@ -113,9 +126,10 @@ def of_playbook(steps: Iterable[Sequence[str]]) -> tuple[Rule, ...]:
 
     `steps` contains each step's command line, without the program name.
     """
-    wanted = [
-        rule for words in steps for rule in permissions().get(words[0], ()) if not rule.flag or rule.flag in words
-    ]
+    wanted: list[Rule] = []
+    for words in steps:
+        given = {"", *words, *(word.partition("=")[0] for word in words)}
+        wanted += [rule for rule in permissions().get(words[0], ()) if rule.flag in given]
     return tuple(dict.fromkeys((*LEASE, *wanted)))
 
 

@@ -14,6 +14,7 @@ from typing import Protocol
 
 from orchestrator.kube.admission import Refusal
 from orchestrator.kube.model import (
+    BalancerExclusion,
     Budget,
     CordonRecord,
     Deployment,
@@ -189,6 +190,9 @@ class KubeWriter(KubeReader, Protocol):
 
     def delete_node(self, node: Node) -> None:
         """Delete the Node object, unless another node has taken its name. Do nothing if it is gone."""
+
+    def exclude_from_balancers(self, node: Node, exclusion: BalancerExclusion | None) -> None:
+        """Set the label that takes `node` out of load balancers, and record the run. With None, remove both."""
 
     def add_taint(self, node: Node, taint: Taint) -> None:
         """Add a taint to `node`, replacing one with the same key and effect."""

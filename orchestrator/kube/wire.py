@@ -20,7 +20,9 @@ from orchestrator.decoding import decoder
 from orchestrator.errors import ApiUnreachable, FactUnreadable
 from orchestrator.kube.model import (
     CORDON_ANNOTATION,
+    EXCLUSION_ANNOTATION,
     KURED_LOCK,
+    BalancerExclusion,
     Budget,
     CordonRecord,
     Deployment,
@@ -171,6 +173,7 @@ class NodeObject(Wire):
             created=epoch(meta.creation_timestamp) or 0.0,
             attached_volumes=tuple(volume.name for volume in status.volumes_attached or ()),
             conditions={c.type: NodeCondition(c.status, c.reason, c.message) for c in status.conditions or ()},
+            exclusion=_read_exclusion((meta.annotations or {}).get(EXCLUSION_ANNOTATION)),
         )
 
 
@@ -409,6 +412,7 @@ class DeploymentObject(Wire):
 class ServiceSpec(Wire):
     selector: dict[str, str] | None = None
     cluster_ip: str = msgspec.field(name="clusterIP", default="")
+    type: str = ""
     external_traffic_policy: str = ""
     internal_traffic_policy: str = ""
 
@@ -513,6 +517,7 @@ class Endpoint(Wire):
     addresses: list[str] | None = None
     conditions: EndpointConditions = msgspec.field(default_factory=EndpointConditions)
     target_ref: EndpointTarget | None = None
+    node_name: str = ""
 
 
 class EndpointSliceObject(Wire):
@@ -628,6 +633,14 @@ def read_cordon(text: str | None) -> CordonRecord | None:
 def write_cordon(record: CordonRecord) -> str:
     """Encode a record for the annotation."""
     return json.dumps({"owner": record.owner, "reason": record.reason, "run": record.run, "at": record.at})
+
+
+def _read_exclusion(text: str | None) -> BalancerExclusion | None:
+    """Decode the annotation of a node that is excluded from load balancers. An invalid one belongs to no run."""
+    try:
+        return decoder(BalancerExclusion).decode(text) if text else None
+    except msgspec.DecodeError:
+        return None
 
 
 def read_move(text: str | None) -> MoveRecord | None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from orchestrator.accepting import FLAG
+from orchestrator.errors import Refused
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import UpgradeFinding
 from orchestrator.output.text import wrapped
@@ -126,3 +127,10 @@ def refusal(unaccepted: Sequence[Finding], what: str = "the upgrade") -> tuple[s
     """Return the message and the hint for an upgrade, or another run, that preflight checks block."""
     message = f"preflight checks block {what}; nothing was changed\n{findings_text(unaccepted, ())}"
     return message, "fix the problems above, then run the command again"
+
+
+def refuse_unaccepted(findings: Iterable[Finding], accepted: Collection[str], what: str) -> None:
+    """Raise Refused if a finding blocks the run. `what` names the run, such as `the reboot`."""
+    if blocking := unaccepted(findings, accepted):
+        why, remedy = refusal(blocking, what)
+        raise Refused(why, remedy=remedy, with_flags=accept_flags(blocking))

@@ -115,6 +115,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "drain.stopped": "{node}: {why}",
     "drain.reduced": "{node}: {why}",
     "drain.starting": _drain_starting,
+    "drain.interrupting": lambda f: f"{f['node']}: deleting the pods of {', '.join(f['workloads'])} (--interrupt)",
     "kubeadm.said": "{node}: kubeadm: {line}",
     "gate.waiting": "{node}: waiting: {why}",
     "etcd.waiting": "{node}: waiting: {why}",

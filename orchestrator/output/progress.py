@@ -23,8 +23,9 @@ _ONGOING = {
     "add": "Adding", "back": "Backing", "cordon": "Cordoning", "defragment": "Defragmenting", "delete": "Deleting",
     "drain": "Draining", "fence": "Fencing", "finish": "Finishing", "os-upgrade": "Updating the OS of",
     "reboot": "Rebooting", "rebuild": "Rebuilding", "recover": "Recovering", "remove": "Removing",
-    "renew": "Renewing", "replace": "Replacing", "restore": "Restoring", "roll": "Rolling", "start": "Starting",
-    "stop": "Stopping", "uncordon": "Uncordoning", "undo": "Undoing", "upgrade": "Upgrading",
+    "renew": "Renewing", "replace": "Replacing", "restore": "Restoring", "roll": "Rolling", "run": "Running",
+    "start": "Starting", "stop": "Stopping", "uncordon": "Uncordoning", "undo": "Undoing",
+    "upgrade": "Upgrading",
 }  # fmt: skip
 
 

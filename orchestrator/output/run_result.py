@@ -12,7 +12,8 @@ class StepShape(Shape):
     #: such as `1/node-1/cluster.gate:before`.
     id: str
     #: `node.cordon`, `node.uncordon`, `node.drain`, `node.restore_scheduling`, `node.end_moves`, `node.return`,
-    #: `node.wait_for_jobs`, `node.withdraw_requests`.
+    #: `node.wait_for_jobs`, `node.withdraw_requests`, `node.detach`, `workload.await`, `balancer.leave`,
+    #: `balancer.rejoin`. `node run` also: `command.send`, `command.run`, `kubelet.await`, `command.remove`.
     #: Backups: `etcd.snapshot`, `etcd.drill`, `etcd.recovery`, `etcd.store`, `etcd.retain`, `etcd.complete`,
     #: `etcd.unstage`, `etcd.supersede`. etcd maintenance: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
     #: `restore.collect`, `restore.stage`, `restore.stop`, `restore.swap`, `restore.start`, `restore.quorum`,
@@ -48,9 +49,9 @@ class RunResult(Document):
     """The result of commands that change something.
 
     These are `cordon`, `uncordon`, `drain`, `upgrade apply`, `upgrade rollback`, `os-upgrade`, `reboot`, `etcd defrag`,
-    `etcd disarm`, `etcd restore`, `resources restore`, `node lost`, `node found`, `cluster stop`, `cluster start`,
-    `resume` and `undo`. In a dry run, it is also the result of `etcd backup`. `upgrade finish` has the same
-    result as `upgrade apply`.
+    `etcd disarm`, `etcd restore`, `resources restore`, `node run`, `node lost`, `node found`, `cluster stop`,
+    `cluster start`, `resume` and `undo`. In a dry run, it is also the result of `etcd backup`.
+    `upgrade finish` has the same result as `upgrade apply`.
     """
 
     #: The id of the run. Null if none was started: in a dry run, or if there was nothing to do. `undo` starts a run of
@@ -58,15 +59,15 @@ class RunResult(Document):
     run: str | None
     #: `cordon`, `uncordon`, `drain`, `upgrade`, `rollback`, `os-upgrade`, `reboot`, `backup`, `defrag`, `disarm`,
     #: `restore`, `rebuild` (for `etcd restore --onto`), `resources-restore`, `node-add`, `node-remove`, `node-lost`,
-    #: `node-found`, `cluster-stop`, `cluster-start`, `certificates-renew`, `certificates-replace-ca` or `release` (for
-    #: `undo`). For `resume`, this is the command that started the run.
+    #: `node-run`, `node-found`, `cluster-stop`, `cluster-start`, `certificates-renew`, `certificates-replace-ca` or
+    #: `release` (for `undo`). For `resume`, this is the command that started the run.
     command: str
     #: `cordoned`, `uncordoned`, `drained`, `upgraded`, `rolled back`, `updated` (for `os-upgrade`), `rebooted`, `backed
     #: up`, `defragmented`, `cared for` (for `etcd disarm`), `restored`, `restored in part` (for `resources restore`),
     #: `confirmed` (for `etcd cleanup`), `rebuilt` (for `etcd restore --onto`), `added`, `removed`, `evacuated`
     #: (for `node lost`) or `returned` (for `node found`). After `undo`, it is `as it was found`, `ended` for a
-    #: `resources restore`, or `not released` if the run's changes stay and nothing was undone. After `resume`, it is
-    #: `finished`. If a dry run found something to do, it is `needed`.
+    #: `resources restore`, or `not released` if the run's changes stay and nothing was undone. After `resume` and
+    #: `node run`, it is `finished`. If a dry run found something to do, it is `needed`.
     #: `cluster` has `stopped` and `started`, `certificates` has `renewed` and `switched to the new authorities`.
     outcome: str
     dry_run: str | None = None  # `none`, `client` or `server`. `resume` leaves it out.
@@ -77,8 +78,8 @@ class RunResult(Document):
     lost: LostNodeShape | None = None  # Only for `node lost`.
     #: Only for `cluster stop` and `cluster start`, and for a `resume` that finished a start.
     applications: list[PowerApplicationShape] | None = None
-    hosts: list[HostUpdatesShape] | None = None  # Only for `os-upgrade` and `reboot`.
-    #: Only for `os-upgrade` and `reboot`: what would fail on the hosts after a reboot, and who is logged in.
+    hosts: list[HostUpdatesShape] | None = None  # Only for `os-upgrade`, `reboot` and `node run`.
+    #: Only for the same commands: what would fail on the hosts after a reboot, and who is logged in.
     findings: list[UpgradeFinding] | None = None
     #: Only for `resources restore`, and for a `resume` that finished one.
     resources: list[RestoredObject] | None = None

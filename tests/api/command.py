@@ -48,12 +48,12 @@ class Command:
         """The document that a command printed."""
         return json.loads(self(*words, "-o", "json", code=code).stdout)
 
-    def start(self, *words):
+    def start(self, *words, cwd=None):
         """A command that runs in the background; its output is kept in files."""
         self.home.mkdir(exist_ok=True)
         with (self.home / "stdout").open("wb") as out, (self.home / "stderr").open("wb") as err:
             process = subprocess.Popen(
-                [self.program, *words], env=self.environ, stdin=subprocess.DEVNULL, stdout=out, stderr=err
+                [self.program, *words], env=self.environ, stdin=subprocess.DEVNULL, stdout=out, stderr=err, cwd=cwd
             )
         self.started.append(process)
         return process

@@ -5,13 +5,16 @@ that. `reader` returns a KubeReader, and `writer` a KubeWriter.
 """
 
 import heapq
+import json
 import threading
 from collections import deque
 from dataclasses import dataclass, replace
 
-from orchestrator.errors import ApiConflict, ApiForbidden, ApiNotFound, ApiUnreachable
+from orchestrator.engine.host import Completed
+from orchestrator.errors import ApiConflict, ApiForbidden, ApiNotFound, ApiUnreachable, Refused
 from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
 from orchestrator.kube.model import (
+    EXCLUDE_FROM_BALANCERS,
     Budget,
     Deployment,
     Node,
@@ -23,6 +26,7 @@ from orchestrator.kube.model import (
     PolicySelector,
     Service,
     Taint,
+    WebAnswer,
     Workload,
 )
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, Gone, TryLater
@@ -113,6 +117,11 @@ class FakeCluster:
         self.webhook_services = set()
         self.namespaces = {}
         self.autoscaled = False
+        self.balancers = []  # the Services of type LoadBalancer
+        self.deschedulers = []
+        self.custom = {}  # resource type -> a function that returns its objects
+        self.pages = {}  # URL, or NAMESPACE/SERVICE/PATH -> a function that returns its JSON
+        self.commands = {}  # the command of a health check -> a function that returns its exit code and output
         self.lifecycle = FakeRequests(self)
         self._endpoints = None
         self._uncounted = set()  # PDBs whose pods have changed without the controller noticing
@@ -667,6 +676,41 @@ class FakeView:
         with self._asked("autoscaled"):
             return self._cluster.autoscaled
 
+    def load_balancers(self):
+        with self._asked("load_balancers"):
+            return tuple(each() if callable(each) else each for each in self._cluster.balancers)
+
+    def deschedulers(self):
+        with self._asked("deschedulers"):
+            return tuple(self._cluster.deschedulers)
+
+    def api_groups(self):
+        with self._asked("api_groups"):
+            return frozenset(kind.group for kind in self._cluster.custom)
+
+    def resource_types(self):
+        with self._asked("resource_types"):
+            return tuple(self._cluster.custom)
+
+    def manifests(self, path, *, selector="", name=""):
+        with self._asked("manifests"):
+            found = next(read() for kind, read in self._cluster.custom.items() if path.endswith(f"/{kind.name}"))
+            return [each for each in found if name in ("", each["metadata"]["name"])]
+
+    def read_service(self, namespace, service, path):
+        return self.read_url(f"{namespace}/{service}{path}")
+
+    def read_url(self, url):
+        with self._asked("read_url"):
+            if url not in self._cluster.pages:
+                raise Refused(f"cannot reach {url}", remedy="check it")
+            return WebAnswer(json.dumps(self._cluster.pages[url]()).encode(), self._cluster.wall())
+
+    def run_check(self, command, directory):
+        with self._asked("run_check"):
+            rc, output = self._cluster.commands[command]()
+            return Completed((command,), rc, output.encode(), b"", 0.1)
+
     def check_relabel(self, pod, labels, record):
         with self._asked("check_relabel", pod.key):
             if "relabel" in self._cluster.forbidden:
@@ -758,6 +802,15 @@ class FakeHands(FakeView):
             there = self._cluster.nodes.get(node.name)
             if there and there.uid == node.uid:
                 self._life.effect(("delete_node", node.name), lambda: self._cluster.remove_node(node.name))
+
+    def exclude_from_balancers(self, node, exclusion):
+        with self._asked("exclude_from_balancers", node.name):
+            labels = {k: v for k, v in self._cluster.nodes[node.name].labels.items() if k != EXCLUDE_FROM_BALANCERS}
+            labels |= {EXCLUDE_FROM_BALANCERS: "true"} if exclusion else {}
+            self._life.effect(
+                ("exclude" if exclusion else "include", node.name),
+                lambda: self._cluster.change_node(node.name, labels=labels, exclusion=exclusion),
+            )
 
     def add_taint(self, node, taint):
         self._taint("taint", node, taint, [taint])

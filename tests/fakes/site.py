@@ -400,14 +400,16 @@ class FakeSiteHands(FakeSiteView, FakeHands):
     def this_machine(self):
         return FakeHere(self._site, self._life)
 
-    def run_to_completion(self, node, argv, errand, *, timeout_s, restart=False, on_line=None, waiting=None):
+    def run_to_completion(
+        self, node, argv, errand, *, timeout_s, restart=False, once=False, on_line=None, waiting=None
+    ):
         machine = self._site.machines[node]
         end = self._site.clock.wall() + timeout_s
         self.machines.invalidate_cache(node)
         self._life.check()
         self._site.wait_for_host(machine, end, waiting)
         try:
-            found = self._started(machine, tuple(argv), errand, timeout_s, anew=restart)
+            found = self._started(machine, tuple(argv), errand, timeout_s, again=restart, once=once)
             self._followed(machine, found, end, on_line, waiting)
         finally:
             self.machines.invalidate_cache(node)
@@ -415,13 +417,16 @@ class FakeSiteHands(FakeSiteView, FakeHands):
             raise CommandTimedOut(f"{node}: timed out and was killed", remedy="look there")
         if found.state == "vanished":
             raise CommandVanished(f"{node}: it is gone and left no result: the host went down", remedy="look there")
+        if once and found.rc:
+            del machine.errands[errand.plan, errand.step]
         return Completed(tuple(argv), found.rc, found.text(error=False), found.text(error=True), 1.0)
 
-    def _started(self, machine, argv, errand, timeout_s, *, anew):
+    def _started(self, machine, argv, errand, timeout_s, *, again, once):
         key = (errand.plan, errand.step)
         with self._site.lock:
             found = machine.errands.get(key)
-            if found and (found.state in ("late", "vanished") or (found.state == "ended" and (found.rc or anew))):
+            ended = found and found.state == "ended"
+            if found and not once and (found.state in ("late", "vanished") or (ended and (found.rc or again))):
                 found = None
             if found is None:
                 work = (key, argv, timeout_s)

@@ -16,6 +16,7 @@ from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
 from orchestrator.maintenance.packages.hold_steps import HOLDS
+from orchestrator.maintenance.system.command_steps import SHUTDOWN, WORKING_DIRECTORY
 from orchestrator.maintenance.system.facts import INSTALLED, UPDATES
 from orchestrator.maintenance.system.readiness import ACTIVITY, READINESS
 from orchestrator.maintenance.system.reboot_steps import BOOT
@@ -60,6 +61,8 @@ def answer(machine, query, words, since):
         HOLDS: lambda: _section("held", text="\n".join(name for name, p in machine.packages.items() if p.held)),
         UNITS: lambda: _section("unit", "kubelet", "kubelet", "active", text=f"Kubernetes v{machine.running}"),
         BOOT: lambda: _boot(machine),
+        WORKING_DIRECTORY: lambda: _working_directory(machine, *words),
+        SHUTDOWN: lambda: "",
         **dict.fromkeys(
             (READINESS, ACTIVITY), lambda: machine.readiness[0] if machine.site.wall() < machine.readiness[1] else ""
         ),
@@ -391,3 +394,10 @@ def _offers(machine, minor, key=""):
         if name not in machine.lacks
     ]
     return _section("update", "0", text="") + _section("madison", text="\n".join(lines)) + machine.keys
+
+
+def _working_directory(machine, directory, program):
+    files = {path: content for path, content in machine.files.items() if path.startswith(f"{directory}/")}
+    listed = "\n".join(f"{hashlib.sha256(content).hexdigest()}  {path}" for path, content in files.items())
+    found = _section("program", text=program if program in machine.programs else "")
+    return (_section("files", text=listed) if files else "") + found

@@ -22,6 +22,7 @@ from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
 from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.system.command_steps import RUN_USER_COMMAND
 from orchestrator.maintenance.system.package_steps import FETCH
 from orchestrator.maintenance.system.package_steps import INSTALL as INSTALL_UPDATES
 from orchestrator.maintenance.system.reboot_steps import REBOOT_COMMAND
@@ -166,6 +167,7 @@ class FakeMachine:
         self.db_size_bytes = 0
         self.private = []
         self.taught = {}
+        self.programs = {}  # the programs for `node run`, by name; each is a generator of pauses
         self.answers, self.suffix = {}, ""
         self.packages = {each: FakePackage(version) for each in KUBERNETES}
         self.unfinished = ""
@@ -348,6 +350,9 @@ class FakeMachine:
                 return self._prefetch(errand, minor, version, images, wanted)
             case ["sh", "-c", script, "sh", "yes" | "no", "kubeadm", "upgrade", *words] if script == RUN_KUBEADM:
                 return self._kubeadm(errand, words)
+            case ["sh", "-c", script, "sh", _, _, _, program, *_] if script == RUN_USER_COMMAND:
+                self.site.rules.disturbs(self)
+                return self.programs[program](errand)
             case ["kubeadm", "upgrade", *words]:
                 return self._kubeadm(errand, words)
             case ["sh", "-c", script, "sh", held, sources, *wanted] if script == apt_scripts.DOWNGRADE:
@@ -536,7 +541,7 @@ class FakeMachine:
                 self.reboot()
             case ["sh", "-c", script, "sh", server] if script == SET_PROXY_SERVER:
                 self._set_proxy_server(server)
-            case ["mkdir", *_]:
+            case ["mkdir", *_] | ["install", "-d", *_]:
                 pass
             case ["apt-mark", "hold", *names]:
                 self._hold(names)

@@ -240,8 +240,11 @@ def test_drill_runs_on_the_node_and_locally(real, orchestrator, store):
         assert (found["ok"], found["etcdVersion"], found["revision"]) == (True, version, record["revision"])
         assert found["counts"]["all"] == record["keys"]
     assert there["hash"] == here["hash"]
-    assert (there["memberHash"], there["incomparable"]) == (there["hash"], "")
-    assert ETCD in here["incomparable"]
+    if ETCD.startswith("3.5."):  # it does not report which revision it has hashed
+        assert (there["memberHash"], there["incomparable"]) == (None, "the member's hash is unknown")
+    else:
+        assert (there["memberHash"], there["incomparable"]) == (there["hash"], "")
+        assert here["incomparable"] == ("" if ETCD == "3.6.5" else f"the member's hash comes from etcd {ETCD}")
     assert record["drill"]["ok"] is True
     assert left_on_the_host(real) == []
 
@@ -343,7 +346,7 @@ def test_a_missed_backup_is_noticed(orchestrator, store):
 
     old = orchestrator("etcd", "list", "--from", str(store), "--max-age", "1ms", code=40)
 
-    assert "not found" in nothing.stderr
+    assert "no complete snapshot found" in nothing.stderr
     assert "old" in old.stderr
 
 

@@ -21,6 +21,7 @@ REFUSED_IN: Mapping[str, frozenset[UnfinishedState]] = {
     "upgrade rollback": _ANY - {UnfinishedState.TRIAL, UnfinishedState.PARTLY_STOPPED},
     "node add": _ANY - {UnfinishedState.STRAY_MANIFEST},
     "os-upgrade": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
+    "node run": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
     "reboot": _COMPONENTS_DOWN | {UnfinishedState.PARTLY_STOPPED},
     "certificates replace-ca": _ANY - {UnfinishedState.REPLACING_CA},
     # Neither a start nor a restore can finish with expired certificates.

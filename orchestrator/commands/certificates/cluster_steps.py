@@ -17,7 +17,7 @@ from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short
-from orchestrator.maintenance.health.steps import LEADERS
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names, shorten

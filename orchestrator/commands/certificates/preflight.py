@@ -16,9 +16,9 @@ from orchestrator.commands.certificates.steps import RestartReaders, serves
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.errors import FactUnreadable, HostError, Refused
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members, why_not_restart
-from orchestrator.maintenance.health.steps import LEADERS
 from orchestrator.output.text import ago
 from orchestrator.text import names
 

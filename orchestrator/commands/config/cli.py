@@ -13,8 +13,11 @@ from orchestrator.cli import settings_file
 from orchestrator.cli.declare import command, settings_path
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.maintenance.checks import settings as roll
+from orchestrator.maintenance.checks.model import check_names
+from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.output.text import columns, count
-from orchestrator.text import without_passwords
+from orchestrator.text import elapsed, without_passwords
 
 File = Annotated[
     Path | None,
@@ -80,8 +83,20 @@ def show(file: File = None) -> None:
             rows.append((key, str(path), _on_one_line(known[variable])))
         else:
             rows.append((key, "default", ""))
+    rows += _roll_rows(known.get(roll.CHECKS, RollSettings()), path)
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")
+
+
+def _roll_rows(own: RollSettings, path: Path) -> list[tuple[str, str, str]]:
+    """Return the rows of the settings that have no environment variable."""
+    effective = roll.defaults().overridden_by(own)
+    values = (
+        (roll.CHECKS, bool(own.checks), check_names(effective.enabled_checks)),
+        ("health-timeout", own.timeout_s is not None, elapsed(effective.timeout_s or 0)),
+        ("load-balancer-delay", own.balancer_delay_s is not None, elapsed(effective.balancer_delay_s or 0)),
+    )
+    return [(key, str(path) if is_set else "default", value) for key, is_set, value in values]
 
 
 def _on_one_line(value: bool | str | list[str]) -> str:  # noqa: FBT001  a value, not a switch

@@ -21,6 +21,28 @@
 ## Whether drains use EvictionRequests if the API server serves them: auto or "off", in quotes.
 #eviction-requests: auto
 
+## Commands to run before and after each node that is upgraded, updated, rebooted or removed.
+#before-node: ceph osd set noout
+#after-node: ceph osd unset noout
+## Run them on the node, as root, instead of on this machine.
+#hooks-on-node: true
+
+## What must be healthy before the next node goes down. Rook-Ceph and Longhorn are checked without this.
+## See `orchestrator help health-checks`.
+#health-checks:
+#  - name: postgres
+#    objects: clusters.postgresql.cnpg.io
+#    for: condition=Ready
+#  - name: alerts
+#    alertmanager: monitoring/alertmanager-operated:9093
+#    matchers: ['severity=~"critical|warning"']
+#  - name: replication
+#    command: /usr/local/bin/check-replication
+## How long to wait for these checks.
+#health-timeout: 1h
+## How long load balancers need to remove or add a node. With 0, nodes are not removed from them.
+#load-balancer-delay: 30s
+
 #backup:
 ## Where `etcd backup` stores snapshots, and where the other commands look for them. Do not put passwords here.
 #  to:

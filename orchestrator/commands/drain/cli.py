@@ -8,7 +8,7 @@ import typer
 
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application
+from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
     Despite,
@@ -17,6 +17,7 @@ from orchestrator.cli.drain_flags import (
     EvictLast,
     Force,
     Grace,
+    Interrupt,
     MaxUnavailable,
     MoveFirstOf,
     MoveFirstOption,
@@ -30,14 +31,18 @@ from orchestrator.cli.drain_flags import (
     last_groups,
     node_conditions,
 )
+from orchestrator.cli.hook_flags import HOOKS, HookFlags, HookTimeout, read_hooks
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common, Quiet
+from orchestrator.cli.output import discard, say
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
+from orchestrator.maintenance.eviction.interrupts import parse_workloads
 from orchestrator.maintenance.eviction.params import AT_RISK, DrainParams, MoveFirst
 from orchestrator.maintenance.eviction.waves import parse_size, waves
 from orchestrator.operations import App
@@ -86,6 +91,13 @@ Parallel = Annotated[
         help="Number of concurrent evictions. More than 16 gains little, and slows down other clients.",
     ),
 ]  # fmt: skip
+# Not those of the settings file, which are written for nodes that return to service.
+Before = Annotated[
+    str, typer.Option("--before-node", metavar="COMMAND", rich_help_panel=HOOKS, help="Run this before each drain.")
+]
+After = Annotated[
+    str, typer.Option("--after-node", metavar="COMMAND", rich_help_panel=HOOKS, help="Run this after each drain.")
+]
 
 
 @command(
@@ -115,6 +127,7 @@ def drain(
     move_first_of: MoveFirstOf = None,
     wait_for_jobs: WaitForJobs = "0",
     evict_last: EvictLast = None,
+    interrupt: Interrupt = None,
     eviction_requests: EvictionRequests = RequestMode.OFF,
     accept: Accept = None,
     despite: Despite = None,
@@ -122,6 +135,9 @@ def drain(
     chunk_size: ChunkSize = 500,
     parallel: Parallel = 16,
     reason: Reason = "",
+    before_node: Before = "",
+    after_node: After = "",
+    hook_timeout: HookTimeout = "10m",
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
     *,
@@ -144,6 +160,7 @@ def drain(
     timeout_s = duration(timeout, "--timeout")
     replacement_timeout_s = duration(replacement_timeout, "--replacement-timeout")
     size = parse_size(max_unavailable)
+    hooks = read_hooks(HookFlags(before_node=before_node, after_node=after_node, hook_timeout=hook_timeout))
     metadata = run_metrics.begin(metrics_file, common, command="drain")
     app: App = application(common, quiet=quiet, chunk_size=chunk_size, patience_s=min(60.0, timeout_s or 60.0))
     flags = DrainParams(
@@ -163,8 +180,13 @@ def drain(
         evict_last=last_groups(evict_last),
         eviction_requests=eviction_requests is RequestMode.AUTO,
         despite=accepted_risks(accept, despite),
+        interrupt=parse_workloads(split(interrupt)),
     )
     names = selection.resolve(app)
     groups = waves(names, size, app.reader.pods() if size.of(len(names)) > 1 else ())
-    plan = planners.drain(names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups)
+    cordon_first = len(groups) < 2 or not has_descheduler(app.reader, discard if quiet else say)
+    plan = planners.drain(
+        names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups, hooks=hooks,
+        cordon_first=cordon_first,
+    )  # fmt: skip
     perform.carry_out(app, plan, common.output, "drained", metadata=metadata)

@@ -5,6 +5,6 @@ from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(Command("drain", "Cordon nodes and safely evict their pods", "commands.drain.cli:drain"),),
-    permissions={"drain": need.with_forecast(*need.FINDING, *need.DRAIN, *need.MOVES)},
+    permissions={"drain": need.with_forecast(*need.FINDING, *need.DRAIN, *need.MOVES, *need.DESCHEDULER)},
     runs={"drain": Run(precheck="maintenance.forecast.command:precheck")},
 )

@@ -1,13 +1,16 @@
 """`node`."""
 
+from dataclasses import replace
+
 from orchestrator.features import Command, Feature, Run
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(
-        Command("node", "Add and remove nodes, and handle lost ones", group=True),
+        Command("node", "Add, remove and run commands on nodes", group=True),
         Command("node add", "Join fresh hosts to the cluster", "commands.node.add.cli:add"),
         Command("node remove", "Permanently remove nodes from the cluster", "commands.node.remove.cli:remove"),
+        Command("node run", "Drain nodes and run a command on each host", "commands.node.run.cli:run"),
         Command("node lost", "Move pods and volumes off a dead machine", "commands.node.lost.cli:lost"),
         Command("node found", "Return a lost node to service", "commands.node.lost.cli:found"),
     ),
@@ -21,6 +24,9 @@ FEATURE = Feature(
             *need.CONTROLLERS,
             *need.rules(*need.LEASE_KIND, "get", namespace="kube-node-lease"),
             *need.KUBEADM,
+            *need.STORAGE_CHECKS,
+            *need.DESCHEDULER,
+            *(replace(rule, flag="run") for rule in need.HEALTH),
         )
     },
     runs={
@@ -28,6 +34,11 @@ FEATURE = Feature(
         "node-remove": Run(
             undo="maintenance.machines.remove.plan:undo",
             question=" permanently",
+            precheck="maintenance.forecast.command:precheck",
+        ),
+        "node-run": Run(
+            undo="maintenance.system.plan:undo_command",
+            maintenance=True,
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-lost": Run(

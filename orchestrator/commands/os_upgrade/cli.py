@@ -9,8 +9,9 @@ import typer
 
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
+from orchestrator.cli.hook_flags import HookFlags
 from orchestrator.cli.host_maintenance import MaintenanceFlags, WorkerStrategy, maintain_hosts
-from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
+from orchestrator.cli.machine_flags import Files, MachineFlags, Strategy, read_machines
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
 from orchestrator.errors import BadUsage
@@ -67,7 +68,7 @@ def os_upgrade(
     flags: MaintenanceFlags,
     machines: MachineFlags,
     drains: DrainFlags,
-    hook_timeout: HookTimeout = "10m",
+    hooks: HookFlags,
     files: Files = None,
     common: Common,
 ) -> None:
@@ -78,12 +79,12 @@ def os_upgrade(
     list them in --packages.
     """
     check_strategy(updates.strategy)
-    new = read_machines(machines, hook_timeout)
-    check_machines(new, updates.strategy, hooks=False)
+    new = read_machines(machines, hooks.hook_timeout)
+    check_machines(new, updates.strategy)
     if files and not new:
         raise BadUsage(
             "--files only applies to new machines", remedy="remove it, or add --machines or --create-machine"
         )
     hosts = HostOptions(selection=select(updates.packages, updates.exclude), policy=updates.reboot)
     strategy = WorkerStrategy(updates.strategy, new, tuple(files or ()))
-    maintain_hosts(selection, hosts, strategy, flags=flags, drains=drains, common=common)
+    maintain_hosts(selection, hosts, strategy, flags=flags, drains=drains, hooks=hooks, common=common)

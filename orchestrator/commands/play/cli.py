@@ -206,10 +206,10 @@ def _warning(commands: Iterable[PlayCommand.Params]) -> str:
     names = {" ".join(command.words[:2]) for command in commands}
     firsts = {name.partition(" ")[0] for name in names}
     risks = {
-        "hosts may reboot": firsts & {"reboot", "os-upgrade"},
+        "hosts may reboot": firsts & {"reboot", "os-upgrade"} or names & {"node run"},
         "the control plane restarts": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
         "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"}
-        or names & {"upgrade apply", "upgrade finish", "node remove"},
+        or names & {"upgrade apply", "upgrade finish", "node remove", "node run"},
     }
     return "".join(f"; {risk}" for risk, found in risks.items() if found)
 
@@ -226,7 +226,7 @@ def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -
     return PlayCommand.Params(
         name=task.name,
         when=task.when,
-        variables=dict(playbook.variables),
+        variables=playbook.environment,
         words=words,
         connection=tuple(connection),
         asks="--yes" in known,
@@ -246,7 +246,7 @@ def _dry_run_steps(path: Path, playbook: Playbook, commands: Mapping[int, PlayCo
             argv = own_command(*commands[number].line("--dry-run"))
             try:
                 with program_output(quiet=quiet) as output:
-                    env = {**os.environ, STEP_PLACE: f"{path}:{task.line + 1}"}
+                    env = {**os.environ, **playbook.environment, STEP_PLACE: f"{path}:{task.line + 1}"}
                     code = child_process.run(argv, env=env, **output).returncode
                     if code not in _FINE:
                         raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from orchestrator.maintenance.checks import settings as roll
 from orchestrator.maintenance.playbooks.commands import NOT_STEPS, OF_PLAY, argument_keys, current_commands, is_current
 from orchestrator.maintenance.playbooks.file import WHEN
 
@@ -33,6 +34,7 @@ def schema(root: Any) -> dict[str, Any]:
                 "description": "A maintenance window, such as sat,sun 22:00-04:00 Europe/Berlin.",
             },
             "vars": {"type": "object", "additionalProperties": {**_TEXT, "type": [*_TEXT["type"], "null"]}},
+            **roll.schema(),
             "steps": {
                 "type": "array",
                 "minItems": 1,

@@ -8,6 +8,7 @@ import typer
 
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
+from orchestrator.cli.hook_flags import HookFlags
 from orchestrator.cli.host_maintenance import STRATEGY_PANEL, MaintenanceFlags, WorkerStrategy, maintain_hosts
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
@@ -39,6 +40,7 @@ def reboot(
     strategy: RebootStrategy = "rolling",
     flags: MaintenanceFlags,
     drains: DrainFlags,
+    hooks: HookFlags,
     common: Common,
 ) -> None:
     """Drain, reboot and uncordon nodes, one at a time.
@@ -47,4 +49,4 @@ def reboot(
     """
     check_strategy(strategy, REBOOT_STRATEGIES)
     hosts = HostOptions(policy=RebootPolicy.IF_REQUIRED if if_required else RebootPolicy.ALWAYS)
-    maintain_hosts(selection, hosts, WorkerStrategy(strategy), flags=flags, drains=drains, common=common)
+    maintain_hosts(selection, hosts, WorkerStrategy(strategy), flags=flags, drains=drains, hooks=hooks, common=common)

@@ -35,6 +35,7 @@ from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.model import Node
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.session import Session
+from orchestrator.maintenance.checks import settings as roll
 from orchestrator.maintenance.playbooks.file import Task
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
@@ -226,6 +227,8 @@ class Rehearsal:
     def _environment(self) -> dict[str, str]:
         """Return an environment without this user's settings, which point to the real hosts and destinations."""
         settings = self.directory / "settings.yaml"
-        settings.touch()
+        # The copy has neither real storage nor load balancers.
+        checks = [{"name": check.name, "enabled": False} for check in roll.defaults().checks]
+        settings.write_bytes(msgspec.json.encode({roll.CHECKS: checks, "load-balancer-delay": "0"}))
         kept = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_COPY)}
         return {**kept, "ORCHESTRATOR_CONFIG": str(settings), "XDG_STATE_HOME": str(self.directory)}

@@ -31,6 +31,7 @@ _NOT_ON_COPY = {
     **dict.fromkeys(("hosts check", "hosts trust", "node add"), "it connects to real hosts over SSH"),
     **dict.fromkeys(("node lost", "node found"), "the copy has no lost nodes"),
     **dict.fromkeys(("os-upgrade", "reboot"), "the copy's nodes are containers, without your hosts' packages"),
+    "node run": "the copy's nodes are containers, and the command may reach real systems",
     "etcd cleanup": "it refers to a run on the real cluster",
 }
 _WORD = re.compile(r"[\w.-]+")

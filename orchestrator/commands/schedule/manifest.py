@@ -37,6 +37,7 @@ _LONGEST_S = 12 * 3600
 _KILL_THEIR_POD: Mapping[tuple[str, ...], str] = {
     ("upgrade", "apply"): "drains every node, including the one that its pod runs on",
     ("os-upgrade",): "drains and reboots nodes, including the one that its pod runs on",
+    ("node", "run"): "drains nodes, including the one that its pod runs on",
     ("reboot",): "reboots nodes, including the one that its pod runs on",
     ("upgrade", "rollback"): "drains the node that its pod may run on",
     ("etcd", "restore"): "replaces all objects in the cluster, including its own pod",

@@ -26,6 +26,8 @@ class FindingKind(StrEnum):
     PODS_MISSING = "pods_missing"
     POD_NOT_READY = "pod_not_ready"
     POD_LEFT_BEHIND = "pod_left_behind"
+    NODE_LEFT_EXCLUDED = "node_left_excluded"
+    HEALTH_CHECK_FAILING = "health_check_failing"
 
 
 #: The kinds that are not shown as their value with spaces.
@@ -33,6 +35,7 @@ _LABELS = {
     FindingKind.NODE_TAKES_NO_PODS: "node unschedulable",
     FindingKind.BUDGET_ALLOWS_NO_EVICTION: "PDB blocks evictions",
     FindingKind.BUDGETS_OVERLAP: "PDBs overlap",
+    FindingKind.NODE_LEFT_EXCLUDED: "node left out of load balancers",
 }
 
 
@@ -53,6 +56,8 @@ def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
         ),
         FindingKind.POD_NOT_READY: tuple(p.key for p in seen.unready),
         FindingKind.POD_LEFT_BEHIND: tuple(p.key for p in seen.left_behind),
+        FindingKind.NODE_LEFT_EXCLUDED: tuple(n.node.name for n in seen.nodes if n.left_excluded),
+        FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in seen.checks if each.failure),
     }
 
 

@@ -12,6 +12,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import PATIENCE_S, Common
 from orchestrator.cli.output import OutputFailed, say, show
+from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.commands.status import attention, metrics
 from orchestrator.commands.status import command as surveys
 from orchestrator.commands.status import output as tables
@@ -61,7 +62,7 @@ def status(
     """Show a summary of the cluster, and what needs attention.
 
     Covers nodes, versions, etcd, certificate expiry, the last backup, PDBs that block evictions, pods that are not
-    ready, and unfinished work such as a CA replacement.
+    ready, your health checks, and unfinished work such as a CA replacement.
 
     With -v, it also shows which applications run where, why a node is empty or unschedulable, and why pods run on
     control plane nodes.
@@ -69,13 +70,14 @@ def status(
     if metrics_file:
         check_output_file(metrics_file)
     app = application(common, patience_s=PATIENCE_S, quiet=wait is not None)
+    checks = roll_settings().enabled_checks
     if wait is None:
-        cluster = surveys.status(app)
+        cluster = surveys.status(app, checks)
     else:
         # This fails without a kubeconfig. A server that is down is expected back, so each attempt gets its full time.
         app.session.answered = True
         progress = sink(common.log_format, live=False)
-        cluster = wait_until_clear(lambda: surveys.status(app), app.clock, progress, wait)
+        cluster = wait_until_clear(lambda: surveys.status(app, checks), app.clock, progress, wait)
     if hosts:
         cluster = surveys.with_hosts(app, cluster)
     if metrics_file:

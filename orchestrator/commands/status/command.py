@@ -16,9 +16,11 @@ from orchestrator.engine.parallel import attempt_all
 from orchestrator.kube.causes import MOST, newest_warning
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
+from orchestrator.maintenance.checks.ask import first_results
+from orchestrator.maintenance.checks.model import HealthCheck
 
 
-def status(app: Connection) -> StatusReport:
+def status(app: Connection, checks: Iterable[HealthCheck] = ()) -> StatusReport:
     """Read everything that `status` shows.
 
     Raise an error if any list cannot be read, because an incomplete status would be misleading.
@@ -36,7 +38,7 @@ def status(app: Connection) -> StatusReport:
         server=app.session.server,
         context=app.session.choice.context,
         at=app.clock.wall(),
-        seen=_with_warnings(reader, seen),
+        seen=replace(_with_warnings(reader, seen), checks=tuple(first_results(reader, checks))),
         server_expires=info.serving_certificate_expiry(),
         credentials=info.credentials(),
         backup=last_backup(app),

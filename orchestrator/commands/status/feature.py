@@ -10,5 +10,5 @@ FEATURE = Feature(
     commands=(
         Command("status", "Show a summary of the cluster, and what needs attention", "commands.status.cli:status"),
     ),
-    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS)},
+    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS)},
 )

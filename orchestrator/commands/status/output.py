@@ -76,10 +76,15 @@ def _summary_lines(result: StatusReport) -> list[str]:
         ("nodes", _nodes_line(seen)),
         ("applications", _applications_line(seen)),
         ("etcd", _etcd_line(seen.etcd)),
+        *([("checks", _checks_line(seen))] if seen.checks else []),
         ("certificates", f"API server: {_expiry(result.server_expires, at)}; {_credentials(result.credentials, at)}"),
         ("last backup", _backup_line(result.backup, at)),
     )
     return [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
+
+
+def _checks_line(seen: Overview) -> str:
+    return ", ".join(f"{each.check.name} {'FAILS' if each.failure else 'passes'}" for each in seen.checks)
 
 
 def _details(seen: Overview, rows: int | None, *, wide: bool) -> dict[str, list[str]]:
@@ -194,6 +199,7 @@ def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows:
     kinds = (
         list(_node_problems(seen.nodes, stopped_runs, at)),
         [f"etcd is {seen.etcd.health.value}"] if seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING) else [],
+        [f"health check {each.check.name}: {each.failure}" for each in seen.checks if each.failure],
         blocking,
         overlapping,
         [_missing_line(each) for each in seen.missing],
@@ -214,6 +220,8 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
                 resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
                 text += f"; its run has not finished: `{resume}` or `{undo}`"
             yield text
+        if state.left_excluded:
+            yield f"node {name} was left out of load balancers. To return it: {suggest.orchestrator('uncordon', name)}"
         if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
             yield f"node {name} was stopped with the cluster. To start it: {suggest.orchestrator('cluster start')}"
         elif state.shut_out:
@@ -363,6 +371,10 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),
+        health_checks=[
+            schema.HealthCheckShape(each.check.name, not each.failure, list(each.problems.values()), each.error)
+            for each in seen.checks
+        ],
         unfinished=[
             schema.UnfinishedShape(each.state.value, each.text, list(each.nodes), list(each.remedies))
             for each in status.unfinished

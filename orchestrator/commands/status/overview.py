@@ -12,10 +12,11 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.cluster.unfinished.facts import Unfinished
 from orchestrator.kube import rancher, versions
-from orchestrator.kube.model import Budget, Node, Pod, Taint, Workload
+from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, Budget, Node, Pod, Taint, Workload
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
+from orchestrator.maintenance.checks.model import CheckResult
 from orchestrator.maintenance.eviction.budgets import ClosedBudget, closed, with_missing_pods
 from orchestrator.maintenance.eviction.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
 
@@ -59,6 +60,11 @@ class NodeState:
     def takes_workloads(self) -> bool:
         """Whether pods without tolerations can be scheduled on the node."""
         return not self.obstacles
+
+    @property
+    def left_excluded(self) -> bool:
+        """Whether a run took the node out of load balancers, and somebody then uncordoned it with another tool."""
+        return self.node.exclusion is not None and self.cordon is None and EXCLUDE_FROM_BALANCERS in self.node.labels
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +139,7 @@ class Overview:
     etcd: EtcdOverview
     missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
     left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
+    checks: tuple[CheckResult, ...] = ()  # the user's health checks, and the built-in ones that apply
 
 
 @dataclass(frozen=True, slots=True)

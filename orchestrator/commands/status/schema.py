@@ -200,6 +200,15 @@ class UnfinishedShape(Shape):
     remedies: list[str]  # Commands that resolve the state, or check whether it still applies.
 
 
+class HealthCheckShape(Shape):
+    """A [health check](../how-to/health-checks.md)."""
+
+    name: str  # The name.
+    passed: bool  # Whether it could be run, and found no problem.
+    problems: list[str]  # The objects, alerts or commands that fail.
+    error: str  # Why it could not be run; otherwise empty.
+
+
 class ClusterStatus(Document):
     """The result of `status`."""
 
@@ -217,4 +226,5 @@ class ClusterStatus(Document):
     backup: BackupShape  # The last verified backup.
     #: The unfinished states, in the order in which they have to be resolved. Some are only found with `--hosts`.
     unfinished: list[UnfinishedShape]
+    health_checks: list[HealthCheckShape]  # Your health checks, and the built-in ones that apply to this cluster.
     trial: TrialShape | None = None  # The trial of `upgrade apply --trial`. Null without one.

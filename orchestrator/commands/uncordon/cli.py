@@ -48,5 +48,6 @@ def uncordon(
         moving = [name for name in names if moving_pods(app.reader, name)]
     except ApiForbidden:  # `status` lists these pods
         moving = []
-    plan = planners.uncordon(names, owner=app.owner, force_owner=force_owner, moving=moving)
+    excluded = {name: found.run for name in names if (found := app.reader.node(name).exclusion)}
+    plan = planners.uncordon(names, owner=app.owner, force_owner=force_owner, moving=moving, excluded=excluded)
     perform.carry_out(app, plan, common.output, "uncordoned")

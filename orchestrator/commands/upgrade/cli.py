@@ -15,16 +15,18 @@ from orchestrator.cli import command_line, perform, run_metrics
 from orchestrator.cli.context import application, attended
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
-from orchestrator.cli.machine_flags import Files, HookTimeout, MachineFlags, Strategy, read_machines
+from orchestrator.cli.hook_flags import HookFlags, read_hooks
+from orchestrator.cli.machine_flags import Files, MachineFlags, Strategy, read_machines
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import NODES, Accept, Common, Output, Quiet, complete_nodes
 from orchestrator.cli.output import discard, say, show
+from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import result, summary
-from orchestrator.commands.upgrade.options import HookCommand, TrialPhase, UpgradeOptions, check, workers_mode
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.rollback import command as rollbacks
@@ -38,12 +40,11 @@ from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import accept_flags, findings_text, refusal
 from orchestrator.maintenance.rolling.durations import durations
 from orchestrator.maintenance.rolling.machines import check as check_machines
-from orchestrator.maintenance.rolling.steps import hook_command
 from orchestrator.maintenance.system.facts import select
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
 from orchestrator.operations import App, RunOutcome
 
-VERSION, STRATEGY, OS, HOOKS, ADVANCED = "Version", "Strategy", "Operating system", "Hooks", "Advanced"
+VERSION, STRATEGY, OS, ADVANCED = "Version", "Strategy", "Operating system", "Advanced"
 
 To = Annotated[
     str,
@@ -106,18 +107,6 @@ Reboot = Annotated[
         help="Reboot each node while it is drained: always, if-required or never.",
     ),
 ]  # fmt: skip
-Before = Annotated[
-    str,
-    typer.Option("--before-node", metavar="COMMAND", rich_help_panel=HOOKS, help="Run this command before each node."),
-]
-After = Annotated[
-    str,
-    typer.Option("--after-node", metavar="COMMAND", rich_help_panel=HOOKS, help="Run this command after each node."),
-]
-OnNode = Annotated[
-    bool,
-    typer.Option("--hooks-on-node", rich_help_panel=HOOKS, help="Run the hooks on the node, as root, not locally."),
-]
 TrustKey = Annotated[
     list[str] | None,
     typer.Option(
@@ -169,7 +158,7 @@ _DISPLAY_OPTIONS = frozenset({"--output", "--verbose", "--log-format"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UpgradeFlags:
+class UpgradeFlags(HookFlags):
     """The options that `upgrade plan` and `upgrade apply` share."""
 
     accept: Accept = None
@@ -181,10 +170,6 @@ class UpgradeFlags:
     pause_after: PauseAfter = ""
     os_packages: OsPackages = ""
     reboot: Reboot = None
-    before_node: Before = ""
-    after_node: After = ""
-    hooks_on_node: OnNode = False
-    hook_timeout: HookTimeout = "10m"
     files: Files = None
     trust_key: TrustKey = None
     certificate_renewal: Renewal = True
@@ -413,6 +398,7 @@ def rollback(
     ] = None,
     accept: Accept = None,
     drains: DrainFlags,
+    hooks: HookFlags,
     detour: Detour = True,
     common: Common,
 ) -> None:
@@ -431,7 +417,14 @@ def rollback(
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
     prepared = rollbacks.prepare(
-        app, node, flags=drain_params(drains), drain_timeout_s=timeout_s, detour=detour, choice=choice, say=say
+        app,
+        node,
+        flags=drain_params(drains),
+        drain_timeout_s=timeout_s,
+        detour=detour,
+        hooks=read_hooks(hooks),
+        choice=choice,
+        say=say,
     )
     overview = f"\n{summary.rollback_confirmation(prepared, app.cluster_label, accepted)}\n"
     if app.settings.dry_run is not DryRun.NONE:
@@ -490,7 +483,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         raise BadUsage(text, remedy=f"to list the failed checks: {suggest.orchestrator('upgrade plan')}")
     check(flags.strategy, flags.pause_after)
     machines = read_machines(machine_flags, flags.hook_timeout)
-    check_machines(machines, flags.strategy, hooks=bool(flags.before_node or flags.after_node))
+    check_machines(machines, flags.strategy)
     options = [] if flags.certificate_renewal else ["--certificate-renewal=false"]
     options += [f"--patches={flags.patches}"] if flags.patches else []
     kubeadm_timeout_s = duration(flags.kubeadm_timeout, "--kubeadm-timeout")
@@ -516,8 +509,8 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         renews=flags.certificate_renewal,
         close_connections=flags.close_connections,
         hosts=_hosts(flags),
-        before=_hook("--before-node", flags.before_node, flags),
-        after=_hook("--after-node", flags.after_node, flags),
+        hooks=read_hooks(flags),
+        settings=roll_settings(),
         machines=machines,
     )
 
@@ -527,14 +520,3 @@ def _hosts(flags: UpgradeFlags) -> HostOptions | None:
         return None
     selection = select(flags.os_packages) if flags.os_packages else None
     return HostOptions(selection=selection, policy=flags.reboot or RebootPolicy.IF_REQUIRED)
-
-
-def _hook(option: str, text: str, flags: UpgradeFlags) -> HookCommand | None:
-    if not text:
-        return None
-    try:
-        argv = hook_command(text)
-    except ValueError as err:
-        raise BadUsage(f'invalid {option} "{text}": {err}', remedy="quote the command as you would in a shell") from err
-    timeout_s = duration(flags.hook_timeout, "--hook-timeout") or 600.0
-    return HookCommand(argv, timeout_s, on_node=flags.hooks_on_node)

@@ -43,6 +43,7 @@ from orchestrator.maintenance.machines.replace.command import find_machines
 from orchestrator.maintenance.machines.replace.plan import Replacement
 from orchestrator.maintenance.packages.files.locations import ReleaseFiles
 from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.machines import version_suffix
 from orchestrator.maintenance.system.command import HostWork, check_hosts, read_work, resolve_strategy
 from orchestrator.maintenance.system.options import RebootPolicy
@@ -96,6 +97,8 @@ def prepare(
     reboots = options.hosts is not None and options.hosts.policy is not RebootPolicy.NEVER
     # First, because other work on the hosts would change what the checks read.
     ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)
+    at_once = len(selected) if options.strategy == "all-at-once" else options.max_unavailable
+    options = replace(options, safeguards=read_safeguards(reader, options.settings, nodes, max_unavailable=at_once))
     say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
     found = services.recognise(app, survey, with_files=bool(options.files))
@@ -204,7 +207,10 @@ def _prepare_kubeadm(
         skips_etcd=options.trial is TrialPhase.BEGIN,
     )  # fmt: skip
     findings = etcd.with_findings(
-        app.reader, plan, worst_first([*_findings(situation, options.trial), *keys.notes]), say
+        app.reader,
+        plan,
+        worst_first([*_findings(situation, options.trial), *keys.notes, *options.safeguards.findings_for(plan)]),
+        say,
     )
     return PreparedUpgrade(
         state.current,
@@ -255,11 +261,12 @@ def _prepare_services(
     workers = [n for n in survey.nodes if n.name not in found.of(API_SERVER) and n.name in (options.nodes or [n.name])]
     options, why = resolve_strategy(options, survey.nodes, len(workers))
     upgrade = services.prepare(app, options, survey, found, ready, say)
+    findings = worst_first([*upgrade.findings, *options.safeguards.findings_for(upgrade.plan)])
     return PreparedUpgrade(
         upgrade.current,
         upgrade.path,
-        upgrade.findings,
-        *_judge(upgrade.findings, options.accept, upgrades=bool(upgrade.path or upgrade.etcd)),
+        findings,
+        *_judge(findings, options.accept, upgrades=bool(upgrade.path or upgrade.etcd)),
         options.strategy,
         why,
         upgrade.plan,

@@ -16,9 +16,10 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import OrchestratorError
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.findings import CLUSTER
 from orchestrator.maintenance.health.leases import LEADER_LEASE_S, LeaseAge
-from orchestrator.maintenance.health.steps import LEADERS, PAUSE_S
+from orchestrator.maintenance.health.steps import PAUSE_S
 from orchestrator.maintenance.packages.steps import host_facts
 
 #: A component that has just restarted gets this long to recover. Source: a leader's lease lasts 15 s by default.

@@ -6,11 +6,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
-from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.kube.versions import Stage, Version
-from orchestrator.maintenance.rolling.plan import PATCH_S, MaintenanceSteps
-from orchestrator.maintenance.rolling.steps import PauseRun, RunHook
+from orchestrator.maintenance.rolling.plan import MaintenanceSteps
+from orchestrator.maintenance.rolling.steps import PauseRun
 
 Steps = list[Step[Any]]
 
@@ -60,17 +60,3 @@ class UpgradeMethod(ABC):
         if self.pause_after == after:
             self.pause_after = ""
             self.build.add(node, PauseRun.Params(why=f"after the {after.replace('-', ' ')}"), None)
-
-    def before_hook(self, node: str) -> Steps:
-        """Run the user's `--before-node` command, if there is one."""
-        return self._hook(node, "before", self.options.before)
-
-    def after_hook(self, node: str) -> Steps:
-        """Run the user's `--after-node` command, if there is one."""
-        return self._hook(node, "after", self.options.after)
-
-    def _hook(self, node: str, when: str, hook: HookCommand | None) -> Steps:
-        if hook is None:
-            return []
-        params = RunHook.Params(argv=hook.argv, run_timeout_s=hook.timeout_s, on_node=hook.on_node)
-        return [self.build.step(node, params, hook.timeout_s + PATCH_S, f":{when}")]

@@ -26,15 +26,6 @@ class TrialPhase(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class HookCommand:
-    """A user's command that runs before or after each node."""
-
-    argv: tuple[str, ...]
-    timeout_s: float
-    on_node: bool = False  # run the command on the node, as root, instead of on this machine
-
-
-@dataclass(frozen=True, slots=True)
 class UpgradeOptions(MaintenanceOptions):
     """The options of `upgrade plan`, `upgrade apply` and `upgrade finish`."""
 
@@ -43,8 +34,6 @@ class UpgradeOptions(MaintenanceOptions):
     files: tuple[str, ...] = ()  # where to find the binaries for hosts without packages
     workers: WorkerOrder = WorkerOrder.EACH_HOP
     pause_after: str = ""  # one of `PAUSES`, or ""
-    before: HookCommand | None = None
-    after: HookCommand | None = None
     hosts: HostOptions | None = None  # OS updates and reboots; None for neither
     options: tuple[str, ...] = ()  # extra kubeadm flags
     renews: bool = True  # kubeadm renews certificates

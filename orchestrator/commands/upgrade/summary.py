@@ -23,6 +23,7 @@ from orchestrator.maintenance.findings import (
     is_accepted,
     is_hidden_note,
 )
+from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration, restarts_api
 from orchestrator.maintenance.system import output as systems
 from orchestrator.output.text import count, wrapped
@@ -136,6 +137,8 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
         lines += _labelled("Strategy", f"{upgrade.strategy} ({note})" if note else upgrade.strategy)
     lines += _labelled("API downtime", _api_downtime(upgrade))
     lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
+    for label, text in safeguards.describe(upgrade.plan).items():
+        lines += _labelled(label, text)
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
         to = upgrade.hops[0].to
         emulated = minor(replace(to, minor=to.minor - 1))

@@ -13,8 +13,7 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
-from orchestrator.maintenance.eviction.moved_pods import serves
-from orchestrator.maintenance.forecast.lookup import application
+from orchestrator.maintenance.eviction.moved_pods import application, serves
 from orchestrator.output.text import count
 from orchestrator.text import shorten
 

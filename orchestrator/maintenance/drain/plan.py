@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import msgspec
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step, recorded
+from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
 from orchestrator.maintenance.drain.job_steps import AwaitJobs
 from orchestrator.maintenance.drain.moves.steps import EndMoves
 from orchestrator.maintenance.drain.request_steps import WithdrawRequests
 from orchestrator.maintenance.drain.steps import Drain
+from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers, RejoinBalancers
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon, was_unschedulable
 from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 
 #: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
 PATCH_TIMEOUT_S = 60.0
 #: For the pods of one node.
 END_MOVES_TIMEOUT_S = 300.0
+#: A database may have to replay its log.
+INTERRUPTED_TIMEOUT_S = 1800.0
 
 
 def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
@@ -29,13 +34,24 @@ def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
     return build.plan("cordon", _title("cordon", names))
 
 
-def uncordon(nodes: Iterable[str], *, owner: str, force_owner: bool, moving: Iterable[str] = ()) -> Plan:
-    """Uncordon all nodes together. Then clean up the moves that a killed drain left on the `moving` nodes."""
+def uncordon(
+    nodes: Iterable[str],
+    *,
+    owner: str,
+    force_owner: bool,
+    moving: Iterable[str] = (),
+    excluded: Mapping[str, str] | None = None,
+) -> Plan:
+    """Uncordon all nodes together. Then clean up the moves that a killed drain left on the `moving` nodes.
+
+    `excluded` is as for `rejoin_balancers`.
+    """
     names = tuple(nodes)
     params = Uncordon.Params(owner=owner, force_owner=force_owner)
     build = PlanBuilder()
     build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in names))
     _end_moves(build, moving)
+    rejoin_balancers(build, excluded or {})
     return build.plan("uncordon", _title("uncordon", names))
 
 
@@ -47,16 +63,28 @@ def drain(
     flags: DrainParams,
     timeout_s: float | None,
     waves: Iterable[Iterable[str]] = (),
+    hooks: NodeHooks = NO_HOOKS,
+    cordon_first: bool = True,
 ) -> Plan:
     """Cordon all nodes first, so that no pod moves to one that is drained next. Then drain them.
 
-    `waves` lists the nodes that are drained together; by default one after another.
+    `waves` lists the nodes that are drained together; by default one after another. Without `cordon_first`, each
+    wave's nodes are only cordoned when it is their turn.
     """
     names = tuple(nodes)
     build = PlanBuilder()
-    _cordon(build, names, Cordon.Params(owner=owner, reason=reason))
-    for wave in waves or ((name,) for name in names):
-        build.wave(*(empty_node(build, name, flags, timeout_s) for name in wave))
+    params = Cordon.Params(owner=owner, reason=reason)
+    if cordon_first:
+        _cordon(build, names, params)
+
+    def lane(node: str) -> list[Step[Any]]:
+        steps = empty_node(build, node, flags, timeout_s) + await_interrupted(build, node, flags, cordoned=True)
+        return hooks.around(build, node, steps)
+
+    for wave in [tuple(wave) for wave in waves] or [(name,) for name in names]:
+        if not cordon_first:
+            _cordon(build, wave, params)
+        build.wave(*map(lane, wave))
     return build.plan("drain", _title("drain", names))
 
 
@@ -70,10 +98,29 @@ def empty_node(build: PlanBuilder, node: str, flags: DrainParams, timeout_s: flo
     return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon), timeout_s)]
 
 
+def await_interrupted(build: PlanBuilder, node: str, flags: DrainParams, *, cordoned: bool) -> list[Step[Any]]:
+    """Wait for the workloads of `--interrupt`, if the plan has drained the node. `cordoned`: it is not back yet."""
+    drained = build.latest(node, DrainParams)
+    if not (flags.interrupt and drained):
+        return []
+    params = AwaitInterrupted.Params(workloads=flags.interrupt, drain=drained, cordoned=cordoned)
+    return [build.step(node, params, INTERRUPTED_TIMEOUT_S)]
+
+
+def rejoin_balancers(build: PlanBuilder, excluded: Mapping[str, str]) -> None:
+    """Add a wave that returns nodes to load balancers. `excluded` maps each node to the run that removed it."""
+    lanes = [
+        [build.step(node, RejoinBalancers.Params(plan=run, delay_s=0.0), PATCH_TIMEOUT_S)]
+        for node, run in excluded.items()
+    ]
+    if lanes:
+        build.wave(*lanes)
+
+
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
-    end_moves(build, plan, previous)
+    end_drains(build, plan, previous)
     started = [step for step in plan.steps_of(Cordon.Params) if step.id in previous]
     steps = (
         build.step(
@@ -88,14 +135,16 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def end_moves(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
-    """Add waves that end what the drains of `plan` began, if there were any: eviction requests, then moves."""
+def end_drains(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
+    """Add waves that end what the drains of `plan` began: eviction requests, moves, and exclusions from balancers."""
     begun = [
         (step.node, facts) for step in plan.steps_of(DrainParams) if (facts := recorded(previous, step.id, Drain.Facts))
     ]
     if asking := dict.fromkeys(node for node, facts in begun if facts.requests is not None):
         build.wave(*([build.step(node, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)] for node in asking))
     _end_moves(build, (node for node, facts in begun if facts.moves or facts.relabels))
+    leaving = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in previous)
+    rejoin_balancers(build, {step.node: step.params.plan for step in leaving})
 
 
 def _end_moves(build: PlanBuilder, found: Iterable[str]) -> None:

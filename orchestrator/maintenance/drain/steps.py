@@ -16,6 +16,7 @@ from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Plan, Prev
 from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
+from orchestrator.maintenance.drain import interruption
 from orchestrator.maintenance.drain.eviction_loop import NodeDrain, SharedState
 from orchestrator.maintenance.drain.eviction_requests import withdraw
 from orchestrator.maintenance.drain.expectations import Expectations, expectations
@@ -31,6 +32,7 @@ from orchestrator.maintenance.eviction.filters import (
     PodAction,
 )
 from orchestrator.maintenance.eviction.handling import EVICTION
+from orchestrator.maintenance.eviction.interrupts import is_interrupted, workload_name
 from orchestrator.maintenance.eviction.judging import JudgedPods, judge_pods
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.eviction.placement import ignores_cordon
@@ -61,9 +63,10 @@ def server_dry_run(
             case Uncordon.Params() | RestoreScheduling.Params():
                 dry_run.would_uncordon(dry_run.node(step.node))
             case DrainParams() as params:
-                ask = dry_run.would_delete if params.disable_eviction else dry_run.would_evict
                 for verdict in judge_pods(dry_run, step.node, params, now).having(PodAction.EVICT):
                     key = verdict.pod.key
+                    deletes = params.disable_eviction or is_interrupted(verdict.pod, params.interrupt)
+                    ask = dry_run.would_delete if deletes else dry_run.would_evict
                     answer = ask(verdict.pod, grace_s=params.grace_period_s, timeout_s=timeout_s)
                     if isinstance(answer, BudgetExhausted):
                         handlings = survey_node(dry_run, step.node, params, now).handlings_on(step.node)
@@ -97,6 +100,8 @@ class Drain(Converge):
         responders: list[str] = []  # who responds to these requests
         jobs: list[str] = []  # the pods that finish before the drain, by `--wait-for-jobs`
         last: list[int] = []  # the size of each group of `--evict-last`
+        interrupted: dict[str, int] = {}  # workload of `--interrupt` with a pod on the node -> its Ready pods
+        stranded: list[str] = []  # those of them that no other node can run
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -120,6 +125,8 @@ class Drain(Converge):
         unset = step.params.node_conditions and self._conditions.missing(node)
         requests, unasked = _read_requests(reader, step)
         foreseen = expectations(reader, read_survey(), step.node, going) if going else Expectations()
+        interrupted = [pod for pod in going if is_interrupted(pod, step.params.interrupt)]
+        handlings = read_survey().handlings_on(step.node) if interrupted else {}
         without = dict(foreseen.without)
         if going and node.lost:
             without = {"its kubelet": "pods cannot terminate until it is back", **without}
@@ -129,7 +136,8 @@ class Drain(Converge):
             **{**msgspec.structs.asdict(foreseen), "without": without},
             unschedulable=node.unschedulable,
             evict=[p.key for p in going],
-            refused={v.pod.key: [r.text for r in v.reasons] for v in refused if not v.waits},
+            refused={v.pod.key: [r.text for r in v.reasons] for v in refused if not v.waits}
+            | interruption.refusals(reader, interrupted, judged.budgets),
             waits={v.pod.key: [r.text for r in v.reasons] for v in refused if v.waits},
             flags=sorted({r.flag for v in refused for r in v.reasons if r.flag}),
             remedies=sorted({r.remedy for v in refused for r in v.reasons if r.remedy}),
@@ -140,6 +148,8 @@ class Drain(Converge):
             responders=sorted({name for p in going for name in p.responders}),
             jobs=list(judged.jobs),
             last=[len(group) for group in groups(going, step.params.evict_last)[1:]],
+            interrupted=interruption.ready_pods(reader, sorted(set(map(workload_name, interrupted)))),
+            stranded=sorted({workload_name(p) for p in interrupted if not handlings.get(p.key, EVICTION).has_room}),
         )
 
     def decide(self, facts: Facts, step: Step[DrainParams], previous: Previous) -> Decision:
@@ -163,6 +173,7 @@ class Drain(Converge):
                 f"{count(left, 'pod')} to evict",
                 *(_last(step.params.evict_last, facts.last) if left and facts.last else ()),
                 *(_asking(facts.responders) if left and facts.requests is not None else ()),
+                *([f"deleted last: {names(list(facts.interrupted))}"] if facts.interrupted else ()),
                 *_moving(facts),
                 *_returning(facts, back),
                 *lacks,
@@ -188,7 +199,8 @@ class Drain(Converge):
                 judged = judge_pods(writer, step.node, step.params, run.clock.wall())
                 going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
                 back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
-                pods, *later = groups((p for p in going if p.uid not in back), step.params.evict_last)[turn:]
+                evicted = (p for p in going if p.uid not in back and not is_interrupted(p, step.params.interrupt))
+                pods, *later = groups(evicted, step.params.evict_last)[turn:]
                 if not pods:
                     continue
                 if selector:
@@ -199,8 +211,23 @@ class Drain(Converge):
                     if spared := [pod.key for group in later for pod in group]:
                         err.add_note(f"not evicted yet because of --evict-last: {names(spared)}")
                     raise
+            if step.params.interrupt:
+                self._interrupt(writer, step, run, facts)
             if facts.requests is not None:
                 withdraw(writer, step.node, run)
+
+    def _interrupt(self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts) -> None:
+        """Delete the pods of `--interrupt`, now that all others are gone. Each gets its own grace period."""
+        judged = judge_pods(writer, step.node, step.params, run.clock.wall())
+        going = [v.pod for v in judged.having(PodAction.EVICT) if is_interrupted(v.pod, step.params.interrupt)]
+        back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
+        pods = tuple(pod for pod in going if pod.uid not in back)
+        if not pods:
+            return
+        run.emit("drain.interrupting", workloads=sorted(set(map(workload_name, pods))))
+        deleting = msgspec.structs.replace(step.params, disable_eviction=True, grace_period_s=None)
+        with self.tools.make_workers(step.params.parallel) as workers:
+            NodeDrain(writer, replace(step, params=deleting), run, workers, judged, pods, {}, self._shared).run()
 
     def _evict(
         self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, judged: JudgedPods, pods: tuple[Pod, ...]

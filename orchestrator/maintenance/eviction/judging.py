@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from orchestrator.kube.model import Budget, Pod, PodList
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.eviction.filters import PodAction, PodVerdict, daemon_sets, judge
+from orchestrator.maintenance.eviction.interrupts import is_interrupted
 from orchestrator.maintenance.eviction.params import DrainParams
 
 #: Why a Pending pod is not ready while all goes well. Any other reason, such as `ImagePullBackOff`, may last forever.
@@ -52,6 +53,9 @@ def judge_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -
     if all(v.outcome is PodAction.LEAVE for v in verdicts):
         return JudgedPods(pods, verdicts, ())
     budgets = reader.budgets()
-    verdicts = tuple(judge(p, rules, missing=missing, budgets=budgets, now=now) for p in pods.pods)
+    verdicts = tuple(
+        judge(p, rules, missing=missing, budgets=() if is_interrupted(p, params.interrupt) else budgets, now=now)
+        for p in pods.pods
+    )
     jobs = tuple(p.key for p in pods.pods if params.wait_for_jobs_s and runs_job(p))
     return JudgedPods(pods, verdicts, budgets, jobs=jobs)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator import suggest
 from orchestrator.kube.model import MoveRecord
+from orchestrator.kube.workloads import ApplicationKey, replicated
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
@@ -85,3 +86,12 @@ def reattach_command(pod: Pod) -> str:
         return ""
     labels = [f"{key}={value}" for key, value in sorted(pod.move.labels.items())]
     return str(suggest.kubectl("label --overwrite pod -n", pod.namespace, pod.name, *labels))
+
+
+def application(pod: Pod) -> ApplicationKey:
+    """Return the workload of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
+    if pod.move:
+        return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
+    if pod.controller is None or pod.mirror:
+        return ApplicationKey(pod.namespace, "Pod", pod.name)
+    return replicated(pod) or ApplicationKey(pod.namespace, pod.controller.kind, pod.controller.name)

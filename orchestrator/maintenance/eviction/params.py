@@ -52,6 +52,7 @@ class DrainParams(StepParams, frozen=True):
     )
     evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order
     eviction_requests: bool = False  # use EvictionRequests where the API server serves them
+    interrupt: tuple[str, ...] = ()  # workloads as `NAMESPACE/NAME`, whose pods are deleted last, despite their PDBs
 
     def rules(self) -> Rules:
         """Return the flags that decide on pods. Both types have the same names."""

@@ -11,7 +11,9 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.eviction.filters import PodAction, PodVerdict, judge
+from orchestrator.maintenance.eviction.interrupts import is_interrupted, workload_name
 from orchestrator.maintenance.eviction.judging import runs_job
+from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
@@ -24,7 +26,7 @@ from orchestrator.maintenance.forecast.facts import (
 )
 from orchestrator.maintenance.forecast.fates import Fates, agree
 from orchestrator.maintenance.forecast.handlings import handlings
-from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate, with_new_nodes
 from orchestrator.output.text import ago
@@ -79,8 +81,14 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     # A new node has the labels of the old one, and so seems to have its disks.
     _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
     applications = (_application(identity, each, flags.despite) for identity, each in found.items())
-    result = NodeForecast.of(nodes, applications, unread_notes(facts))
+    result = NodeForecast.of(nodes, applications, [*unread_notes(facts), *_unmatched(facts, flags)])
     return replace(result, handlings=handlings(lookup, rules, simulations))
+
+
+def _unmatched(facts: ClusterFacts, flags: DrainParams) -> list[str]:
+    """Point out values of `--interrupt` that are probably misspelled."""
+    known = set(map(workload_name, facts.pods)) if flags.interrupt else set()
+    return [f"--interrupt {name} matches no workload" for name in flags.interrupt if name not in known]
 
 
 def _stuck_hint(node: str) -> str:
@@ -98,7 +106,8 @@ def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
     """Apply kubectl's rules. Whether DaemonSets may be ignored is left to the drain."""
     missing: Mapping[tuple[str, str], str] = defaultdict(str)
     rules = replace(flags.rules(), ignore_daemonsets=True)
-    return judge(pod, rules, missing=missing, budgets=lookup.budgets_of(pod), now=lookup.facts.now)
+    budgets = () if is_interrupted(pod, flags.interrupt) else lookup.budgets_of(pod)
+    return judge(pod, rules, missing=missing, budgets=budgets, now=lookup.facts.now)
 
 
 def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
@@ -116,14 +125,22 @@ def _stays(judged: PodVerdict) -> bool:
 
 def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
     """Return how the drain makes the pod leave."""
-    workload, mode = lookup.workload(pod), rules.mode(pod)
+    workload = lookup.workload(pod)
     if flags.wait_for_jobs_s and runs_job(pod):
         return Removal.FINISHES
+    if is_interrupted(pod, flags.interrupt):
+        return Removal.INTERRUPTED
     if pod.controller is None and not pod.move:
         return Removal.DELETED
     # Saved files lack the managedFields that `pinned` comes from.
     if pod.pinned or (workload and workload.node):
         return Removal.RETURNS
+    return _way_to_move(pod, flags, rules)
+
+
+def _way_to_move(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
+    """Return how a pod leaves whose replacement the scheduler places."""
+    mode = rules.mode(pod)
     may_move = mode is not MoveFirst.NEVER and not rules.obstacle(pod)
     if may_move and mode is MoveFirst.ALWAYS:
         return Removal.MOVES_OR_STAYS

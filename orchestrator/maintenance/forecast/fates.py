@@ -12,14 +12,16 @@ from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
 from orchestrator.maintenance.eviction.budgets import ALLOW_UNHEALTHY, closed
+from orchestrator.maintenance.eviction.interrupts import workload_name
 from orchestrator.maintenance.eviction.judging import runs_job
+from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.eviction.placement import may_return
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.facts import Fate, Verdict, worst
 from orchestrator.maintenance.forecast.handlings import obstacle_of
-from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup, application
+from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
 from orchestrator.maintenance.forecast.moves import SENTENCE, MoveRules
 from orchestrator.maintenance.forecast.scheduler import Unfit
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
@@ -44,7 +46,8 @@ _REMEDIES = {
 _MOVES_FIRST = "its replacement starts first"
 _LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
 _REPLACE = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
-_ADD_INSTANCE = "run a second instance, or configure its operator to allow downtime"
+#: Owners whose operator restarts even a single pod after a denied eviction. Source: Strimzi's Drain Cleaner.
+_RESTARTS_ITSELF = frozenset({"StrimziPodSet"})
 _MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
 _DEPENDS = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
 _SHORT = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
@@ -97,6 +100,10 @@ def about(seconds: float | None) -> str:
 
 def _named(budget: Budget) -> str:
     return f"PDB {budget.name} ({budget.rule})"
+
+
+def _interrupt_hint(pod: Pod) -> str:
+    return f"accept its downtime with `--interrupt {workload_name(pod)}`"
 
 
 class Fates:
@@ -194,7 +201,8 @@ class Fates:
             return False
         if departure.budget:
             return departure.budget.needed == 0
-        in_halves = self._flags.replacement_timeout_s > 0 and not self._flags.disable_eviction
+        is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
+        in_halves = self._flags.replacement_timeout_s > 0 and not is_deleted
         return departure.together == 1 or stranded or not (in_halves and replicated(departure.pod))
 
     def _placed(self, fate: Fate, departure: Departure, start_s: float | None) -> Fate:
@@ -213,7 +221,8 @@ class Fates:
             return replace(fate, why="no impact: it is already not Ready", gap_s=0.0)
         fate = replace(fate, gap_s=start_s, rounds=departure.rounds)
         if self._outage(departure):
-            which = "its only pod is evicted" if departure.together == 1 else "all of its Ready pods are evicted"
+            how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
+            which = f"its only pod is {how}" if departure.together == 1 else f"all of its Ready pods are {how}"
             return replace(
                 fate, verdict=Verdict.DOWN, why=f"{which}, so it is down {about(start_s)}{self._why_evicted(departure)}"
             )
@@ -237,6 +246,7 @@ class Fates:
         # A workload with one pod on each node, or in each zone, is designed to lose one for a while.
         obstacles = {*unfit.reasons} - {*scheduler.CLOSED_NODES, scheduler.SELECTOR}
         expected = self._only_worker == node or (others and obstacles and obstacles <= _ONE_EACH)
+        expected = expected or departure.removal is Removal.INTERRUPTED
         if departure.replaced or (expected and node not in self._removed):
             return replace(down, why=f"until {node} is back, {why}{others}", remedy=remedy)
         if not pod.ready and node not in self._removed:
@@ -319,11 +329,12 @@ class Fates:
                 f"{named} blocks until the operator of {operator} allows the eviction",
                 self._lookup.volumes_of(pod),
             )
-            if budget.expected > 1 or others or all(volume.shared for volume in volumes):
+            is_only_instance = budget.expected <= 1 and not others and not all(volume.shared for volume in volumes)
+            if not is_only_instance or identity.kind in _RESTARTS_ITSELF:
                 return replace(waits, why=why)
-            return replace(
-                waits, why=f"{why}; that may never happen, because no other pod can take over", remedy=_ADD_INSTANCE
-            )
+            why = f"{named} never allows the eviction, because {operator} has no other instance that could take over"
+            remedy = f"run a second instance, or {_interrupt_hint(pod)}"
+            return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
         # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
         # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
         if spared := [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]:
@@ -341,7 +352,10 @@ class Fates:
         surge_opens = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
         if shut and shut.never and not missing and not surge_opens:
             why = f"{named}: {shut.why}{self._why_evicted(departure)}"
-            return replace(never, why=why, remedy=shut.remedy)
+            is_only_pod = pod.controller is not None and len(covered) == 1
+            return replace(
+                never, why=why, remedy=f"{shut.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else shut.remedy
+            )
         if unready := [other for other in covered if not other.ready]:
             whom = names([f"{p.name} ({p.waiting_reason})" if p.waiting_reason else p.name for p in unready], 2)
             remedy = "fix the unready pods" if pod.ready else f"fix the unready pods, or {ALLOW_UNHEALTHY}"

@@ -6,9 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from orchestrator.maintenance.eviction.handling import Handling, Obstacle
+from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.eviction.params import MoveFirst
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
-from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
 
@@ -34,6 +35,8 @@ def handlings(
 def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:
     """Return why a pod does not move first although the flags ask for it and it would help."""
     mode = rules.mode(departure.pod)
+    if departure.removal is Removal.INTERRUPTED:
+        return None
     if mode is MoveFirst.NEVER or not (departure.needs_move or mode is MoveFirst.ALWAYS):
         return None
     if departure.no_surge:
@@ -52,7 +55,7 @@ def _handling(lookup: Lookup, rules: MoveRules, departures: Sequence[Departure],
     mode = rules.mode(pod)
     required, obstacle = mode is MoveFirst.ALWAYS, None if moves_first else obstacle_of(rules, departures[0])
     abrupt = rules.exits_in_service(pod)
-    if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS):
+    if mode is MoveFirst.NEVER or removal in (Removal.ASKED, Removal.RETURNS, Removal.INTERRUPTED):
         return Handling(has_room, futile, required=required, obstacle=obstacle, abrupt=abrupt)
     services, (labels, _) = lookup.services_of(pod), rules.service_labels(pod)
     # Leaving the Services helps only if other pods take the connections.

@@ -20,8 +20,8 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.workloads import LISTED, ApplicationKey, replicated
-from orchestrator.maintenance.eviction.moved_pods import deployment_of, original_labels
+from orchestrator.kube.workloads import LISTED, ApplicationKey
+from orchestrator.maintenance.eviction.moved_pods import application, deployment_of, original_labels
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 T = TypeVar("T")
@@ -304,12 +304,3 @@ class Lookup:
         times = (pod.ready_since - pod.created for pod in self.members[identity] if pod.ready and pod.ready_since)
         # The API has whole seconds, and a gap of 0 would mean that no pod is missing.
         return min((max(1.0, took) for took in times if 0 <= took <= _LONGEST_START_S), default=None)
-
-
-def application(pod: Pod) -> ApplicationKey:
-    """Return the workload of a pod. Each Deployment of an operator is one: their pods do not replace each other."""
-    if pod.move:
-        return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
-    if pod.controller is None or pod.mirror:
-        return ApplicationKey(pod.namespace, "Pod", pod.name)
-    return replicated(pod) or ApplicationKey(pod.namespace, pod.controller.kind, pod.controller.name)

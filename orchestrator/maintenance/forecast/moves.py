@@ -15,6 +15,7 @@ from orchestrator.maintenance.eviction.handling import Obstacle
 from orchestrator.maintenance.eviction.moved_pods import (
     AWAY,
     HASH_LABEL,
+    application,
     deployment_of,
     lost_service_labels,
     original_labels,
@@ -23,7 +24,7 @@ from orchestrator.maintenance.eviction.moved_pods import (
 )
 from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst, parse_exceptions
 from orchestrator.maintenance.eviction.placement import may_return
-from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.text import names, shorten
 
 #: The longest message of the API server in a reason.

@@ -14,6 +14,7 @@ from orchestrator.kube import rancher
 from orchestrator.kube.model import Node, Pod, Taint
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE
+from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.forecast.drains import unread_notes
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
@@ -24,7 +25,7 @@ from orchestrator.maintenance.forecast.facts import (
     Verdict,
 )
 from orchestrator.maintenance.forecast.fates import agree, job_fails, no_node, why_unpredictable
-from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
 from orchestrator.output.text import ago
 

@@ -16,8 +16,9 @@ from enum import Enum, auto
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
-from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
 
 #: About this many evictions are simulated in total, so large drains get fewer simulations.
@@ -37,6 +38,7 @@ class Removal(Enum):
     RETURNS = auto()  # its new pod starts on the same node, without the scheduler
     FINISHES = auto()  # by itself
     ASKED = auto()  # when its responders decide, regardless of its PDB
+    INTERRUPTED = auto()  # it is deleted despite its PDB, by `--interrupt`
 
 
 @dataclass(slots=True)
@@ -185,7 +187,10 @@ class _Simulation:
         found = []
         for pod, node in places.values():
             # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
-            budgets = lookup.budgets_of(pod) if self._budgets and pod.phase != "Pending" else []
+            is_protected = (
+                self._budgets and pod.phase != "Pending" and self._removals[pod.key] is not Removal.INTERRUPTED
+            )
+            budgets = lookup.budgets_of(pod) if is_protected else []
             identity = application(pod)
             budget, removal = next(iter(budgets), None), self._removals[pod.key]
             closed = budget is not None and self._spare(budget) <= 0

@@ -30,11 +30,11 @@ from orchestrator.kube.model import (
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
 from orchestrator.maintenance.eviction.handling import Handling
-from orchestrator.maintenance.eviction.moved_pods import HASH_LABEL, record_of_move, replica_set_of, serves
+from orchestrator.maintenance.eviction.moved_pods import HASH_LABEL, application, record_of_move, replica_set_of, serves
 from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast import drains, replacements
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast, NodeStage
-from orchestrator.maintenance.forecast.lookup import Lookup, application
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.plan import drained as stages_of_drain
 from orchestrator.maintenance.forecast.plan import stages_of

@@ -15,7 +15,10 @@ from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.actions import Tools
 from orchestrator.engine.parallel import run_all
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.kube.versions import Version
+from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.checks.watch import CheckWatch
 from orchestrator.maintenance.components.static_pods import outdated_static_pods
 from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline
@@ -34,7 +37,8 @@ from orchestrator.text import elapsed
 
 T = TypeVar("T")
 
-LEADERS = ("kube-controller-manager", "kube-scheduler")
+#: The condition that stands for the checks in `Scope.custom`.
+CUSTOM = "custom"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +49,9 @@ class Scope:
     control_planes: tuple[str, ...]
     version: Version | None = None  # the version that the node's components must run; None for any
     serving: tuple[str, ...] = ()  # the nodes whose pods must be reachable; () for `node`
+    step: str = ""  # the ID of the step that waits
+    custom: tuple[HealthCheck, ...] = ()  # the user's checks, and the built-in ones for storage
+    disrupted: bool = False  # the node was just out of service
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +106,12 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
             comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _kubelet)
         ),
         "pods": HealthCondition(comparison=Comparison(partial(_read_pods, connections), _unreachable_pods)),
+        CUSTOM: HealthCondition(partial(_custom_checks_pass, CheckWatch(tools.clock))),
     }
+
+
+def _custom_checks_pass(watch: CheckWatch, reader: ClusterReader, scope: Scope) -> list[str]:
+    return watch.problems(reader, scope.step, scope.custom, disrupted=scope.disrupted)
 
 
 def _node_is_ready(leases: LeaseAge, reader: ClusterReader, scope: Scope) -> list[str]:

@@ -21,6 +21,7 @@ from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
+from orchestrator.maintenance.checks.model import HealthCheck, check_names
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
     recovery_commands,
@@ -31,6 +32,7 @@ from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline, waiting_text
 from orchestrator.maintenance.health.conditions import (
+    CUSTOM,
     Scope,
     api_server_problems,
     conditions,
@@ -46,7 +48,6 @@ from orchestrator.maintenance.packages.steps import wanted_version
 from orchestrator.output.text import count
 from orchestrator.text import elapsed
 
-LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: Between two checks.
 PAUSE_S = 1.0
 #: How many problems a message lists.
@@ -138,6 +139,8 @@ class HealthGate(Wait):
         drain: dict[str, Any] | None = None
         rollback: bool = False  # the check belongs to a rollback
         serving: tuple[str, ...] = ()  # the nodes that the `pods` check covers; () for the step's node
+        custom: tuple[HealthCheck, ...] = ()  # what the `custom` check consists of
+        disrupted: bool = False  # the node was just out of service
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         wrong: list[str] = []  # what is wrong, whatever the baseline was
@@ -154,13 +157,23 @@ class HealthGate(Wait):
 
     def describe(self, step: Step[Any]) -> str:
         lasting = f", for {elapsed(step.params.lasts_s)}" if step.params.lasts_s else ""
-        return f"wait until healthy: {', '.join(step.params.checks)}{lasting}"
+        names = (check_names(step.params.custom) if name == CUSTOM else name for name in step.params.checks)
+        return f"wait until healthy: {', '.join(names)}{lasting}"
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
         if step.params.drain is not None and not self._drains(reader, step):
             return self.Facts()
-        scope = Scope(step.node, step.params.control_planes, wanted_version(step), step.params.serving)
+        params = step.params
+        scope = Scope(
+            step.node,
+            params.control_planes,
+            wanted_version(step),
+            params.serving,
+            step.id,
+            params.custom,
+            params.disrupted,
+        )
         chosen = {name: self._conditions[name] for name in step.params.checks}
         checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
         answers = run_all(checks, lambda name: _problems(checks[name]))
@@ -196,6 +209,8 @@ class HealthGate(Wait):
         if facts.well_s < lasts_s:
             return Needed(f"healthy for {elapsed(facts.well_s)} of {elapsed(lasts_s)}", again=True)
         healthy = f"healthy for {elapsed(facts.well_s)}" if lasts_s else "healthy"
+        if step.params.custom:
+            healthy += f": {check_names(step.params.custom)}"
         return Done(f"{healthy}, except for what was already failing: {', '.join(known)}" if known else healthy)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

@@ -112,6 +112,7 @@ def run_job(
     *,
     timeout_s: float = 0.0,
     restart: bool = False,
+    once: bool = False,
     on_line: Callable[[str], None] | None = None,
 ) -> Completed:
     """Run the step's command to completion, even if the connection breaks. By default it has the step's timeout."""
@@ -121,7 +122,7 @@ def run_job(
 
     job, limit_s = JobId(step.params.plan, step.id), timeout_s or step.timeout_s or 0.0
     return writer.run_to_completion(
-        step.node, argv, job, timeout_s=limit_s, restart=restart, on_line=on_line, waiting=report
+        step.node, argv, job, timeout_s=limit_s, restart=restart, once=once, on_line=on_line, waiting=report
     )
 
 

@@ -7,9 +7,9 @@ from typing import Any
 
 from orchestrator import suggest
 from orchestrator.maintenance.playbooks.elsewhere import elsewhere
-from orchestrator.maintenance.playbooks.file import Task, Text, near
+from orchestrator.maintenance.playbooks.file import Task, Text
 from orchestrator.text import names
-from orchestrator.yaml_file import Mistake
+from orchestrator.yaml_file import BOOLEANS, Mistake, near
 
 #: Commands that cannot be steps.
 NOT_STEPS = frozenset(
@@ -27,7 +27,6 @@ _ARGUMENT_WINS = frozenset(
 _OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}
 #: The most names that an error lists.
 _MOST_NAMES = 40
-_ON, _OFF = frozenset({"true", "yes", "on", "1", ""}), frozenset({"false", "no", "off", "0"})
 
 
 def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
@@ -92,9 +91,9 @@ def _option(
                 yield f"{current}={value.text}"
             else:
                 mistakes.append((value.line, f"`{option[2:]}` has no value"))
-        elif value.text.lower() in _ON:
+        elif not value.text or BOOLEANS.get(value.text.lower()):
             yield current
-        elif value.text.lower() in _OFF:
+        elif value.text.lower() in BOOLEANS:
             yield from _long_names(opposite)[:1]
         else:
             mistakes.append((value.line, f"`{option[2:]}: {value.text}` must be true or false"))

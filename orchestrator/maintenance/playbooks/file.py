@@ -6,21 +6,24 @@ Values stay text, exactly as written: the flag gives them their type. So `1.30` 
 
 from __future__ import annotations
 
-import difflib
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 
+import msgspec
 import yaml
 
 from orchestrator.engine.window import parse as parse_window
 from orchestrator.errors import BadUsage
+from orchestrator.maintenance.checks import settings as roll
+from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.maintenance.playbooks.elsewhere import elsewhere, foreign_variables
-from orchestrator.yaml_file import Mistake, compose
+from orchestrator.yaml_file import Mistake, compose, near
 
 #: When a step runs: after steps that succeeded, after one that failed, or both.
 WHEN = ("ok", "failed", "always")
-_TOP = ("name", "cluster", "vars", "window", "steps")
+_TOP = ("name", "cluster", "vars", "window", *roll.KEYS, "steps")
 _STEP = ("name", "run", "when")
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 #: The names that variables can have.
@@ -57,15 +60,23 @@ class Playbook:
     window: str
     variables: Mapping[str, str]
     tasks: tuple[Task, ...]
+    settings: RollSettings = field(default_factory=RollSettings)  # for all of its commands
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that its steps get in their environment."""
+        if self.settings == RollSettings():
+            return dict(self.variables)
+        return {**self.variables, roll.FROM_PLAYBOOK: msgspec.json.encode(self.settings).decode()}
 
 
-def parse(text: str, given: Mapping[str, str]) -> tuple[Playbook, list[Mistake]]:
+def parse(text: str, given: Mapping[str, str], path: Path = Path("playbook")) -> tuple[Playbook, list[Mistake]]:
     """Read a playbook. Return what could be read, and all mistakes.
 
     The variables of the command line, in `given`, win over the file's.
     """
     root, mistakes = compose(text)
-    reader = _Reader(mistakes)
+    reader = _Reader(mistakes, path)
     playbook = reader.playbook(root, given) if not (root is None and mistakes) else Playbook("", "", "", {}, ())
     return playbook, sorted(set(reader.mistakes))
 
@@ -73,8 +84,9 @@ def parse(text: str, given: Mapping[str, str]) -> tuple[Playbook, list[Mistake]]
 class _Reader:
     """Walks through the nodes and notes mistakes."""
 
-    def __init__(self, mistakes: list[Mistake]) -> None:
+    def __init__(self, mistakes: list[Mistake], path: Path) -> None:
         self.mistakes = mistakes
+        self._path = path
         self._variables: dict[str, str] = {}
 
     def playbook(self, root: yaml.Node | None, given: Mapping[str, str]) -> Playbook:
@@ -108,7 +120,9 @@ class _Reader:
                 parse_window(window)
         except BadUsage as err:
             self._report(keys["window"], str(err))
-        return Playbook(name, cluster, window, self._variables, tasks)
+        settings, mistakes = roll.read(root, self._path, self._text)
+        self.mistakes += mistakes
+        return Playbook(name, cluster, window, self._variables, tasks, settings)
 
     def _task(self, node: yaml.Node) -> Task | None:
         if isinstance(node, yaml.ScalarNode):  # `- status`
@@ -207,9 +221,3 @@ def _braces(node: yaml.Node) -> str:
     if not isinstance(inner, yaml.MappingNode) or not inner.value:
         return ""
     return f"{{{{ {inner.value[0][0].value} }}}}"
-
-
-def near(name: str, known: Iterable[str]) -> str:
-    """Suggest the known name that is most like a misspelled one; "" if none is."""
-    close = difflib.get_close_matches(name.lower(), list(known), n=1)
-    return f": did you mean `{close[0]}`?" if close else ""

@@ -18,7 +18,7 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
         # The name takes the place of a node, which step IDs put between slashes.
         place = f"step {number} ({task.name.replace('/', '_')})"
         if task.shell:
-            variables = dict(playbook.variables)
+            variables = playbook.environment
             build.add(
                 place, RunShell.Params(name=task.name, when=task.when, variables=variables, script=task.shell), None
             )

@@ -29,7 +29,7 @@ from orchestrator.maintenance.reports.schema import (
     RunWait,
 )
 from orchestrator.output.bodies import utc
-from orchestrator.text import without_passwords
+from orchestrator.text import COLORS, without_passwords
 
 #: How much of a command's output a report keeps, from the end.
 OUTPUT_CHARACTERS = 4000
@@ -43,8 +43,6 @@ COMPONENTS = {
 }
 #: Kinds of records that end a run, or a part of it.
 _ENDS = ("ended", "failed", "stopped")
-#: Source: ECMA-48, 5.4, control sequences, such as colours.
-_COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 #: Source: XML 1.0, 2.2, "Char": these characters are not allowed in a document, even if escaped.
 _CONTROLS = re.compile("[^\t\n\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]|[\x7f-\x9f]")
 
@@ -183,7 +181,7 @@ class _Steps:
             action=step.action,
             state=state,
             what=format_command([word for word in words if word != "--"], OUTPUT_CHARACTERS) if words else "",
-            result=self._results.get(step.id, "") if finished else "",
+            result=self._results.get(step.id, _passed_checks(step)) if finished else "",
             start_s=None if start is None else round(start - self._contents.started, 3),
             took_s=None if start is None or ended is None else round(ended - start, 3),
             error=error,
@@ -216,6 +214,12 @@ class _Steps:
                     after = version if step.id in self._finished else None
                     found[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
         return list(found.values())
+
+
+def _passed_checks(step: Step[Any]) -> str:
+    """Return the user's health checks that a finished step has waited for; "" for other steps."""
+    names = ", ".join(check["name"] for check in step.params.get("custom", ()))
+    return names and f"passed: {names}"
 
 
 def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
@@ -255,7 +259,7 @@ def printable(value: Any) -> Any:
     Reports are sent to others, and neither terminals nor XML accept control characters.
     """
     if isinstance(value, str):
-        text = without_passwords(_COLOURS.sub("", value)).replace("\r\n", "\n").replace("\r", "\n")
+        text = without_passwords(COLORS.sub("", value)).replace("\r\n", "\n").replace("\r", "\n")
         return _CONTROLS.sub("\ufffd", text)
     if isinstance(value, list):
         return [printable(item) for item in value]

@@ -39,7 +39,7 @@ class RunStep(Shape):
     action: str  # As in [Step](#step).
     state: str  # `pending`, `running`, `stopped`, `failed`, `finished`, or `skipped` if there was nothing to do.
     what: str  # The command of a playbook's step or of a hook, else empty.
-    result: str  # What the step found out for later steps, such as `a reboot is needed`, else empty.
+    result: str  # What the step found out, such as `a reboot is needed` or `passed: longhorn`, else empty.
     start_s: float | None  # Seconds from the start of the run to the start of the step. Null if the step did not start.
     took_s: float | None  # Seconds from the start of the step to its end. Null if it has not ended.
     error: str  # Why the step failed, else empty.

@@ -21,6 +21,7 @@ _TYPICAL_S = {
     "system.install": 60.0,
     "system.update": 60.0,
     "system.reboot": 90.0,
+    "command.run": 60.0,
     "replace.create": 60.0,
     "machine.join": 60.0,
     "kubeadm.rollback": 60.0,
@@ -72,6 +73,8 @@ def estimated_duration(plan: Plan, took: Durations) -> str:
             return last_s
         if step.action == "kubeadm.upgrade" and restarts_api(step):
             return _CONTROL_PLANE_S
+        if step.action == "balancer.rejoin":
+            return 2 * float(step.params.delay_s)  # the same as when the node left
         return _TYPICAL_S.get(step.action, 0.0)
 
     # The lanes of a wave run in parallel.

@@ -32,8 +32,8 @@ class Machines:
 NO_MACHINES = Machines()
 
 
-def check(machines: Machines, strategy: str, *, hooks: bool) -> None:
-    """Check the options together, before the cluster is read. `hooks`: there are commands before or after nodes."""
+def check(machines: Machines, strategy: str) -> None:
+    """Check the options together, before the cluster is read."""
     if machines.hosts and machines.create:
         raise BadUsage("--machines and --create-machine cannot be combined", remedy="use only one of them")
     if strategy == "replace" and not machines:
@@ -45,9 +45,6 @@ def check(machines: Machines, strategy: str, *, hooks: bool) -> None:
         raise BadUsage("--destroy-machine needs new machines to replace the old ones", remedy=remedy)
     if machines and strategy not in ("replace", "auto"):
         raise BadUsage(f"--strategy {strategy} does not use new machines", remedy="use --strategy replace")
-    if machines and hooks:
-        text = "--before-node and --after-node only work with in-place upgrades, not with replaced workers"
-        raise BadUsage(text, remedy="remove them; --create-machine and --destroy-machine run for each machine")
 
 
 def parse_hosts(text: str) -> tuple[str, ...]:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass, field, replace
+from typing import Any
 
 from orchestrator.engine.plan import PlanBuilder, Step
-from orchestrator.maintenance.drain.plan import empty_node
+from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.drain.plan import await_interrupted, empty_node
+from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers, RejoinBalancers
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.health.conditions import CUSTOM
 from orchestrator.maintenance.health.steps import HealthGate, NoteBaseline
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
-
-if TYPE_CHECKING:
-    from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
+from orchestrator.maintenance.rolling.volume_steps import DETACH_S, VOLUMES_ATTACHED, AwaitDetach
 
 #: Timeouts in seconds.
 REBOOT_S = 1200.0
@@ -40,6 +44,9 @@ class MaintenanceOptions:
     reboot_timeout_s: float = REBOOT_S
     gate_s: float = GATE_S
     lasts_s: float = LASTS_S  # how long API servers must respond before the next node is touched
+    hooks: NodeHooks = NO_HOOKS
+    settings: RollSettings = field(default_factory=RollSettings)  # what the user has configured
+    safeguards: Safeguards = NO_SAFEGUARDS  # what follows from that for this cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +69,51 @@ class MaintenanceSteps:
         """
         owner = self.options.owner
         cordon = self.build.step(node, Cordon.Params(owner=owner, reason=self.reason, takes_out=True), PATCH_S)
-        *jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
+        emptying = self.empty(node)
+        drain = next(step for step in emptying if step.action == DrainParams.ACTION)
+        steps = [cordon, *emptying]
+        if self.options.safeguards.detach:
+            detach = AwaitDetach.Params(accepted=VOLUMES_ATTACHED in self.options.accept)
+            steps.append(self.build.step(node, detach, DETACH_S + PATCH_S))
+        steps += work(drain)
+        # Before the uncordon, so that balancers already use the node when pods are scheduled on it.
+        if delay_s := self.options.safeguards.balancer_delay_s:
+            steps.append(self.build.step(node, RejoinBalancers.Params(delay_s=delay_s), delay_s + PATCH_S))
         uncordon = RestoreCordonState.Params(cordon=cordon.id, owner=owner)
-        return [cordon, *jobs, drain, *work(drain), self.build.step(node, uncordon, PATCH_S)]
+        return [*steps, self.build.step(node, uncordon, PATCH_S)]
+
+    def empty(self, node: str) -> list[Step[Any]]:
+        """Drain a cordoned node, and take it out of load balancers."""
+        *jobs, drain = empty_node(self.build, node, self.options.flags, self.options.drain_timeout_s)
+        delay_s = self.options.safeguards.balancer_delay_s
+        if not delay_s:
+            return [*jobs, drain]
+        before = self.build.step(node, LeaveBalancers.Params(delay_s=delay_s), delay_s + PATCH_S)
+        after = self.build.step(
+            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, ":drained"
+        )
+        return [*jobs, before, drain, after]
+
+    def begin_node(self, node: str) -> list[Step[Any]]:
+        """Wait for the user's health checks, then run the hook, which may make them fail: Ceph warns about `noout`."""
+        return [*self.custom_checks(node, "checks-before"), *self.options.hooks.before_steps(self.build, node)]
+
+    def end_node(self, node: str, *settling: Step[Any], disrupted: bool = True) -> list[Step[Any]]:
+        """Run the hook, which pods may need in order to become Ready. Then wait until the next node may start."""
+        return [
+            *self.options.hooks.after_steps(self.build, node),
+            *(await_interrupted(self.build, node, self.options.flags, cordoned=False) if settling else ()),
+            *settling,
+            *self.custom_checks(node, "checks-after", disrupted=disrupted),
+        ]
+
+    def custom_checks(self, node: str, name: str, *, disrupted: bool = False) -> list[Step[Any]]:
+        """Wait for the user's health checks and those for storage, if there are any."""
+        safeguards = self.options.safeguards
+        if not safeguards.checks:
+            return []
+        gate = self.gate(node, name, CUSTOM, custom=safeguards.checks, disrupted=disrupted)
+        return [replace(gate, timeout_s=safeguards.timeout_s)]
 
     def gate(
         self, node: str, name: str, *checks: str, version: str = "", lasting: bool = False, **more: Any

@@ -1,4 +1,4 @@
-"""Prepare `os-upgrade` and `reboot`: read what each host needs, run the safety checks, and build the plan."""
+"""Prepare `os-upgrade`, `reboot` and `node run`: read the hosts, run the safety checks, and build the plan."""
 
 from __future__ import annotations
 
@@ -29,11 +29,13 @@ from orchestrator.maintenance.machines.add.command import read_version
 from orchestrator.maintenance.machines.add.plan import AddRequest
 from orchestrator.maintenance.machines.replace.command import find_machines
 from orchestrator.maintenance.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import choose_strategy
 from orchestrator.maintenance.system import plan as planner
 from orchestrator.maintenance.system.containers import find_unbootable
 from orchestrator.maintenance.system.facts import HostUpdates, UpdateSelection
+from orchestrator.maintenance.system.host_command import has_version, skew_findings
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy, SystemOptions
 from orchestrator.maintenance.system.package_steps import read_updates
 from orchestrator.maintenance.system.plan import HostTask, NewWorkers
@@ -84,7 +86,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     selected = [nodes[name] for name in options.nodes]
     app.machines.add_nodes(selected)
     say(f"Checking {names(options.nodes)}")
-    refuse_unfinished(reader, options.kind, options.nodes, nodes.values())
+    refuse_unfinished(reader, "node run" if options.hosts.command else options.kind, options.nodes, nodes.values())
     control_planes = find_control_planes(reader, nodes, options.nodes)
     etcd = read_members(reader, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
     leaders = leading_hosts(reader, control_planes, etcd)
@@ -99,11 +101,18 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     new = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say)) if replaces else None
     if new:
         work = replace(work, replaced={one.old: one.new.name for one in new.replacements})
-    plan = planner.system(work.targets, control_planes, options, new)
+    at_once = min(workers, options.max_unavailable)
+    safeguards = read_safeguards(reader, options.settings, nodes.values(), max_unavailable=at_once)
+    plan = planner.system(work.targets, control_planes, replace(options, safeguards=safeguards), new)
     stays = [target for target in work.targets if not target.idle and target.name not in work.replaced]
     rebooting = [target.name for target in stays if target.reboot is not False]
     found = check_hosts(app, [target.name for target in stays], options.accept, say, rebooting=rebooting)
     found += tuple(quorum_findings((nodes[t.name] for t in stays if t.restarts or t.name in rebooting), etcd))
+    found += safeguards.findings_for(plan)
+    if options.hosts.command and (wanted := options.hosts.command.kubelet_version):
+        changed = [nodes[target.name] for target in stays]
+        others = (nodes[name] for name in control_planes if nodes[name] not in changed)
+        found += tuple(skew_findings(wanted, changed, others))
     # Installing updates also completes an interrupted installation.
     repaired = {target.name for target in stays if target.updates}
     findings = tuple(f for f in found if f.check != "UnfinishedPackages" or f.where not in repaired)
@@ -202,7 +211,7 @@ def read_work(
     staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
     refusals = _cannot_reboot(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
     hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, refusals))
-    targets = []
+    targets, versions = [], {node.name: node.kubelet_version for node in nodes}
     for name, host in hosts.items():
         reboot = planner.needs_reboot(host, options.policy)
         if reboot and name in refusals:
@@ -215,6 +224,8 @@ def read_work(
             control_plane=name in control_planes,
             etcd_leader=name in leaders,
         )
+        if options.command:
+            target = _with_command(target, options, versions[name], can_reboot=name not in refusals)
         targets.append(target)
     reason = ""
     if len(control_planes) == 1:
@@ -225,11 +236,20 @@ def read_work(
     return HostWork(hosts, tuple(targets), outages, reason)
 
 
+def _with_command(target: HostTask, options: HostOptions, kubelet: str, *, can_reboot: bool) -> HostTask:
+    """Add the user's command, unless the node already has the version that it installs."""
+    wanted = options.command.kubelet_version if options.command else None
+    if wanted and has_version(kubelet, wanted):
+        return replace(target, reboot=False)
+    asks_afterwards = options.policy is RebootPolicy.IF_REQUIRED and can_reboot
+    return replace(target, command=options.command, restarts=True, reboot=None if asks_afterwards else target.reboot)
+
+
 def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[str, Refused], name: str) -> HostUpdates:
     """Return the host's pending updates, and whether it already needs a reboot."""
     if options.selection:
         return read_updates(reader, name, options.selection)
-    if options.policy is not RebootPolicy.IF_REQUIRED:
+    if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
         return HostUpdates("")
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
@@ -242,7 +262,7 @@ def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[st
 
 def _cannot_reboot(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
     """Return the error for each of these nodes whose host must not be rebooted."""
-    without_reboot = ("--reboot", "never") if options.selection else ()
+    without_reboot = ("--reboot", "never") if options.selection or options.command else ()
     containers = find_unbootable(reader, [node.name for node in nodes])
     found = {}
     for node in nodes:

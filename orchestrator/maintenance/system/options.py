@@ -9,6 +9,7 @@ from enum import StrEnum
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.system.facts import UpdateSelection
+from orchestrator.maintenance.system.host_command import HostCommand
 from orchestrator.transport.local import shares_kernel
 
 #: How long every API server must respond without interruption before the next node is touched.
@@ -25,20 +26,21 @@ class RebootPolicy(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostOptions:
-    """Which updates to install, and when to reboot."""
+    """Which updates to install or which command to run, and when to reboot."""
 
     selection: UpdateSelection | None = None  # None for a reboot without updates
     policy: RebootPolicy = RebootPolicy.NEVER
+    command: HostCommand | None = None  # for `node run`
     #: Whether a node runs on this machine.
     here: Callable[[Node], bool] = shares_kernel
 
 
 @dataclass(frozen=True, slots=True)
 class SystemOptions(MaintenanceOptions):
-    """The options of `os-upgrade` and `reboot`."""
+    """The options of `os-upgrade`, `reboot` and `node run`."""
 
     lasts_s: float = LASTS_S
-    kind: str = "os-upgrade"  # or `reboot`
+    kind: str = "os-upgrade"  # or `reboot`, or `node-run`
     reason: str = "operating system updates"  # recorded on the cordons
     hosts: HostOptions = HostOptions()
     canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`

@@ -1,4 +1,4 @@
-"""The screens and the JSON output of `os-upgrade` and `reboot`."""
+"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING
 
+from orchestrator.engine.host import format_command
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.rolling import safeguards
+from orchestrator.maintenance.system.host_command import HostCommand
 from orchestrator.maintenance.system.plan import in_order
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import HostUpdatesShape, UpdateShape
-from orchestrator.output.text import columns, count
-from orchestrator.text import elapsed, names, size
+from orchestrator.output.text import columns, count, wrapped
+from orchestrator.text import elapsed, names, size, without_passwords
 
 if TYPE_CHECKING:
     from orchestrator.maintenance.system.command import HostWork, PreparedMaintenance
@@ -80,7 +83,7 @@ def confirmation(
     """Return the screen before the question: which nodes, in which order, the downtime, and what was accepted."""
     work = prepared.work
     todo = in_order(target for target in work.targets if not target.idle)
-    verb = "Reboot" if options.kind == "reboot" else "Update the OS on"
+    verb = {"reboot": "Reboot", "os-upgrade": "Update the OS on"}.get(options.kind, "Run a command on")
     lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
     alike = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
     groups = [(what, [target.name for target in same]) for (_, what), same in alike]
@@ -91,7 +94,11 @@ def confirmation(
     if idle := [target.name for target in work.targets if target.idle]:
         lines.append(f"Nothing to do on {names(idle, _MOST_NAMES)}.")
     lines += _pace(todo, options, prepared.strategy)
-    lines += _downtime(work, last_durations_s) or ["No API downtime is expected."]
+    for label, text in safeguards.describe(prepared.plan).items():
+        lines += wrapped(f"{label}: {text}", 2)
+    if options.hosts.command:
+        lines += _command_lines(options.hosts.command)
+    lines += _downtime(work, last_durations_s) or [_no_downtime(prepared)]
     if any(target.updates for target in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
     accepted = _checks(prepared, Severity.ERROR)
@@ -114,12 +121,29 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float) -> str:
             done.append(f"replaced by {work.replaced[target.name]}")
         elif target.updates:
             done.append(f"updated ({count(len(target.updates), 'package')})")
+        elif target.command:
+            done.append("ran the command")
         if target.name in rebooted:
             done.append("rebooted")
         lines.append(f"node/{target.name} {', '.join(done) or 'unchanged'}")
     verb = "Updated" if work.replaced or any(target.updates for target in todo) else "Rebooted"
+    verb = "Ran the command on" if any(target.command for target in todo) else verb
     lines.append(f"{verb} {count(len(todo), 'node')} in {elapsed(took_s)}. The health checks passed.")
     return "\n".join(lines)
+
+
+def _command_lines(command: HostCommand) -> list[str]:
+    lines = wrapped(f"Command, as root: {without_passwords(format_command(command.argv, 300))}", 2)
+    if command.files:
+        lines += wrapped(f"Copied from this machine: {names([file.name for file in command.files])}", 2)
+    return [*lines, "What the command does cannot be undone."]
+
+
+def _no_downtime(prepared: PreparedMaintenance) -> str:
+    planes = prepared.plan.control_planes
+    if len(planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
+        return f"The API may be down if the command restarts Kubernetes on {names(planes)}."
+    return "No API downtime is expected."
 
 
 def _checks(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
@@ -187,10 +211,11 @@ def _effect(host: HostUpdates, target: HostTask, causes: int = _MOST_NAMES) -> s
     """Say whether the node is drained and rebooted, with up to `causes` packages that require it."""
     if target.idle:
         return "nothing to do"
-    if target.reboot and host.reboots:
-        return f"drain, reboot (for {names(host.reboots, causes)})"
+    if target.command:
+        return "drain, run" + {True: ", reboot", None: ", reboot if required", False: ""}[target.reboot]
     if target.reboot:
-        return "drain, reboot (already pending)" if host.reboot else "drain, reboot"
+        why = f" (for {names(host.reboots, causes)})" if host.reboots else " (already pending)" if host.reboot else ""
+        return f"drain, reboot{why}"
     if host.restarts:
         reboot = "no reboot" if target.reboot is False else "reboot if required"
         return f"drain (for {names(host.restarts, causes)}), {reboot}"

@@ -1,4 +1,4 @@
-"""The plans of `os-upgrade` and `reboot`. Pure.
+"""The plans of `os-upgrade`, `reboot` and `node run`. Pure.
 
 Workers come first, so that a bad update or a node that does not come back never affects the control plane.
 """
@@ -7,17 +7,28 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from orchestrator.engine.plan import PlanBuilder
+from orchestrator.engine.plan import PlanBuilder, Previous
+from orchestrator.maintenance.drain import plan as cordons
+from orchestrator.maintenance.health.conditions import CUSTOM
 from orchestrator.maintenance.health.soak_steps import Soak
 from orchestrator.maintenance.health.steps import NoteBaseline
 from orchestrator.maintenance.machines.add.plan import place_of
 from orchestrator.maintenance.machines.replace.plan import replace_batch
 from orchestrator.maintenance.rolling.plan import GATE_S, PATCH_S, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.system.command_steps import (
+    SEND_S,
+    AwaitKubeletVersion,
+    RemoveCommandFiles,
+    RunHostCommand,
+    SendCommand,
+)
+from orchestrator.maintenance.system.host_command import HostCommand
 from orchestrator.maintenance.system.options import RebootPolicy
 from orchestrator.maintenance.system.package_steps import FetchUpdates, InstallUpdates, UpdateMachine
 from orchestrator.maintenance.system.readiness import TRANSIENT
@@ -48,11 +59,12 @@ class HostTask:
     restarts: bool = False  # an update restarts the container runtime, the kubelet or the network
     control_plane: bool = False
     etcd_leader: bool = False
+    command: HostCommand | None = None  # it may restart anything, so `restarts` is set too
 
     @property
     def idle(self) -> bool:
         """Whether there is nothing to do."""
-        return not self.updates and self.reboot is False
+        return not self.updates and self.command is None and self.reboot is False
 
     @property
     def disturbed(self) -> bool:
@@ -100,18 +112,27 @@ def system(
         steps.build.wave(*soaks)
     maintain(steps, others, last, new)
     what = order[0].name if len(order) == 1 else f"{len(order)} nodes"
-    return steps.build.plan(options.kind, f"{options.kind} {what}" if order else options.kind)
+    verb = "run a command on" if options.hosts.command else options.kind
+    return steps.build.plan(options.kind, f"{verb} {what}" if order else options.kind)
 
 
 def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
-    """Return workers, then control plane nodes, with the etcd leader last."""
-    return sorted(hosts, key=lambda host: (host.control_plane, host.etcd_leader))
+    """Return workers, then control plane nodes, with the etcd leader last.
+
+    If a command upgrades Kubernetes, the control plane comes first: no kubelet may be newer than an API server.
+    """
+
+    def place(host: HostTask) -> tuple[bool, bool]:
+        upgrades = host.command is not None and host.command.kubelet_version is not None
+        return (not host.control_plane if upgrades else host.control_plane), host.etcd_leader
+
+    return sorted(hosts, key=place)
 
 
 def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
-    """Download all packages while the nodes are in service. The first nodes of `order` install theirs, too."""
-    first = _next(steps, order)
-    if any(host.updates for host in hosts):
+    """Bring all packages and files to the hosts while they are in service. The first nodes of `order` install, too."""
+    first = () if steps.options.hooks.before else _next(steps, order)
+    if any(host.updates or host.command for host in hosts):
         steps.build.wave(
             *((*fetch(steps, host), *(install_in_service(steps, host) if host in first else ())) for host in hosts)
         )
@@ -121,7 +142,7 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
     """Add workers in batches, and control plane nodes one by one. `last` is the last node that is drained.
 
     While workers are out of service, the next nodes install their updates. While a control plane node is out of
-    service they wait, because etcd may need all of the other members.
+    service they wait, because etcd may need all of the other members. They also wait for their hook.
     """
     done, size = 0, steps.options.max_unavailable
     while group := _next(steps, hosts[done : done + size]):
@@ -130,16 +151,17 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
             batch = [one for host in group for one in new.replacements if one.old == host.name]
             replace_batch(steps, batch, new.machines, new.request, partial(_update_machine, steps, new))
         else:
-            following = () if group[0].control_plane else _next(steps, hosts[done : done + size])
+            waits = group[0].control_plane or steps.options.hooks.before
+            following = () if waits else _next(steps, hosts[done : done + size])
             nodes = (_node(steps, host, last) for host in group)
             steps.build.wave(*nodes, *(install_in_service(steps, host) for host in following))
-    if updated := [host.name for host in hosts if host.updates and (host.control_plane or not new)]:
+    if updated := [host.name for host in hosts if host.command or (host.updates and (host.control_plane or not new))]:
         steps.build.wave(*([steps.build.step(node, TidyHost.Params(), PATCH_S)] for node in updated))
 
 
 def _next(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
     """Return the next batch: the nodes that are out of service together."""
-    return [host for host in hosts[: steps.options.max_unavailable] if not host.control_plane] or hosts[:1]
+    return list(takewhile(lambda host: not host.control_plane, hosts[: steps.options.max_unavailable])) or hosts[:1]
 
 
 def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
@@ -148,15 +170,25 @@ def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[A
     yield steps.baseline(node)
     if node in steps.control_planes:
         yield steps.gate(node, "before", "api", "etcd")
+    yield from steps.begin_node(node)
     yield from install_in_service(steps, host)
+    settled = steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))
     if host.disturbed:
         yield from _out_of_service(steps, host, last)
+        yield from steps.end_node(node, settled)
         return
-    if check := steps.build.latest(node, CheckReboot.Params):
-        for step in _out_of_service(steps, host, last):
-            yield replace(step, params=msgspec.structs.replace(step.params, only_if=check))
+    check = steps.build.latest(node, CheckReboot.Params)
     # A node that rebooted has already passed its health checks.
-    yield steps.gate(node, "updated", *steps.node_checks(node), unless=check)
+    updated = steps.gate(node, "updated", *steps.node_checks(node), unless=check)
+    if check:
+        yield from (_only_if(check, step) for step in _out_of_service(steps, host, last))
+        yield from steps.end_node(node, _only_if(check, settled), updated)
+    else:
+        yield from steps.end_node(node, updated, disrupted=False)
+
+
+def _only_if(check: str, step: Step[Any]) -> Step[Any]:
+    return replace(step, params=msgspec.structs.replace(step.params, only_if=check))
 
 
 def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[Step[Any]]:
@@ -164,17 +196,28 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[
     node = host.name
 
     def work(_: Step[Any]) -> Iterator[Step[Any]]:
+        if host.command:
+            params = RunHostCommand.Params(
+                argv=host.command.argv, run_timeout_s=host.command.timeout_s, control_planes=steps.control_planes
+            )
+            yield steps.build.step(node, params, host.command.timeout_s + steps.options.reboot_timeout_s)
         yield from install(steps, host)
         yield from reboot(steps, host)
+        if host.command and host.command.kubelet_version:
+            yield steps.build.step(node, AwaitKubeletVersion.Params(version=str(host.command.kubelet_version)), GATE_S)
         # The next drain needs a stable API.
         lasting = node in steps.control_planes and node != last
         yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
 
-    return [*steps.out_of_service(node, work), steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))]
+    return steps.out_of_service(node, work)
 
 
 def fetch(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
-    """Download the updates of a host."""
+    """Download the updates of a host, or send it the command's files."""
+    if host.command:
+        yield steps.build.step(
+            host.name, SendCommand.Params(program=host.command.argv[0], files=host.command.files), SEND_S
+        )
     if host.updates:
         yield steps.build.step(host.name, FetchUpdates.Params(updates=host.updates), FETCH_S)
 
@@ -221,8 +264,10 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
 
 def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[Soak.Params]:
     """Wait until the cluster has been healthy for this time, with `node`, which may have replaced `old`."""
+    custom = steps.options.safeguards.checks
     params = Soak.Params(
-        checks=(*steps.node_checks(node), "owners", "budgets"),
+        checks=(*steps.node_checks(node), "owners", "budgets", *([CUSTOM] if custom else [])),
+        custom=custom,
         version="",
         control_planes=steps.control_planes,
         lasts_s=0.0,
@@ -230,3 +275,16 @@ def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[S
         soak_s=soak_s,
     )
     return steps.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer
+
+
+def undo_command(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Return the nodes of `node run` to service, and remove its files. What the command did is not reverted."""
+    undone = cordons.undo(run, plan, previous)
+    build = PlanBuilder(of_run=run)
+    build.waves += undone.waves
+    begun = {step.node for step in plan.steps() if step.id in previous}
+    commands = [step for step in plan.steps_of(RunHostCommand.Params) if step.node in begun]
+    if commands:
+        removals = ((step.node, RemoveCommandFiles.Params(plan=step.params.plan, step=step.id)) for step in commands)
+        build.wave(*([build.step(node, params, PATCH_S)] for node, params in removals))
+    return build.plan(undone.kind, undone.title)

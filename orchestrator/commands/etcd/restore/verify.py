@@ -18,8 +18,8 @@ from orchestrator.commands.etcd.restore.steps import (
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.health.steps import LEADERS
 from orchestrator.maintenance.snapshots import diff
 from orchestrator.output.run_result import OldDataShape, RestoreReportShape
 

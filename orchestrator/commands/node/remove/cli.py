@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Annotated
 
 import typer
@@ -12,14 +13,20 @@ from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
+from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
+from orchestrator.maintenance.checks.preflight import STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.findings import findings_text, refuse_unaccepted
 from orchestrator.maintenance.machines.remove import command as removals
 from orchestrator.maintenance.machines.remove.plan import RemoveRequest
+from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.output.text import count
 from orchestrator.text import elapsed
 
@@ -48,6 +55,7 @@ def remove(
     ] = False,
     *,
     drains: DrainFlags,
+    hooks: HookFlags,
     common: Common,
 ) -> None:
     """Permanently remove nodes from the cluster, one at a time.
@@ -59,13 +67,16 @@ def remove(
     removal has not started.
     """
     selection.check()
-    accepted = accepted_names(accept, [removals.UNREACHABLE], limited=[AT_RISK])
+    accepted = accepted_names(accept, [removals.UNREACHABLE, STORAGE_DEGRADED, UNAVAILABLE], limited=[AT_RISK])
     unreachable = unreachable or removals.UNREACHABLE in accepted
     if unreachable and not selection.by_name:
         raise BadUsage(
             f"{accept_flag(removals.UNREACHABLE)} cannot be combined with --selector or --all",
             remedy="pass the name of each unreachable node",
         )
+    if unreachable and hooks.hooks_on_node and (hooks.before_node or hooks.after_node):
+        raise BadUsage("hooks cannot run on an unreachable node", remedy="add --before-node '' --after-node ''")
+    node_hooks = read_hooks(hooks)
     app = application(common)
     names = selection.resolve(app)
     if not selection.by_name and len(names) == len(app.reader.nodes()):
@@ -74,8 +85,17 @@ def remove(
             remedy="narrow it, or keep nodes with --skip-node NODE",
         )
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
-    request = RemoveRequest(app.owner, drain_params(drains), timeout_s)
+    request = RemoveRequest(app.owner, drain_params(drains), timeout_s, node_hooks)
+    if not unreachable:  # removing a dead node takes nothing down, and is often what storage is waiting for
+        request = replace(
+            request,
+            safeguards=read_safeguards(app.reader, roll_settings(), app.reader.nodes()),
+            cordon_first=len(names) < 2 or not has_descheduler(app.reader, say),
+        )
     prepared = removals.prepare(app, names, request, say, unreachable=unreachable)
+    refuse_unaccepted(request.safeguards.findings, accepted, "the removal")
+    if findings := findings_text(request.safeguards.findings, accepted):
+        say(findings)
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label))

@@ -132,7 +132,8 @@ class KubeadmMethod(UpgradeMethod):
             self.build.wave(lane, *alongside)
             self.pause("first-control-plane", node.name)
         for node in waiting_kubelets:
-            self.build.wave([self.steps.baseline(node.name), *self._upgrade_kubelet(node, to)])
+            checks = self.steps.custom_checks(node.name, "checks-before")
+            self.build.wave([self.steps.baseline(node.name), *checks, *self._upgrade_kubelet(node, to)])
         if self.control_planes:
             self.pause("control-planes", self.control_planes[-1].name)
 
@@ -164,7 +165,7 @@ class KubeadmMethod(UpgradeMethod):
         steps: Steps = [self.steps.baseline(node.name)]
         if node.control_plane:
             steps.append(self.steps.gate(node.name, "before", "api", "etcd", version=str(to)))
-        return steps + self.before_hook(node.name)
+        return steps + self.steps.begin_node(node.name)
 
     def install_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
         """Install the new kubeadm, unless an earlier wave does."""
@@ -270,8 +271,7 @@ class KubeadmMethod(UpgradeMethod):
         return [
             *os_updates.install_in_service(steps, host),
             *steps.out_of_service(name, work),
-            *self.after_hook(name),
-            steps.gate(name, "settled", *steps.pod_checks(name), version=version),
+            *steps.end_node(name, steps.gate(name, "settled", *steps.pod_checks(name), version=version)),
             tidy,
         ]
 
@@ -284,7 +284,7 @@ class KubeadmMethod(UpgradeMethod):
 
     def _early(self, workers: Sequence[str]) -> list[UpgradeNode]:
         """Return the workers that get kubeadm while other nodes are upgraded: none if a pause or a hook comes first."""
-        if self.pause_after or self.options.before:
+        if self.pause_after or self.options.hooks.before:
             return []
         return [self.nodes[name] for name in workers]
 

@@ -13,6 +13,7 @@ from orchestrator.commands.upgrade.preflight import settings as checks_settings
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import Finding, worst_first
+from orchestrator.maintenance.rolling import safeguards
 
 _CHECKS = (
     *checks_cluster.CHECKS,
@@ -41,7 +42,7 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
     Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
     """
     typed = [item.strip() for value in values or () for item in value.split(",") if "=" not in item]
-    names = accepted_names(values, (*typed, *ACCEPTABLE, AT_RISK), limited=(AT_RISK,))
+    names = accepted_names(values, (*typed, *ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK), limited=(AT_RISK,))
     return tuple(name for name in names if name != AT_RISK)
 
 
@@ -53,4 +54,4 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
 #: Findings that may hide a newer version: with nothing to do, only these count.
 HIDING = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
 #: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
-ALWAYS = HIDING | {AT_RISK}
+ALWAYS = HIDING | {AT_RISK, *safeguards.ACCEPTABLE}

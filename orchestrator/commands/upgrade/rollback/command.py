@@ -44,6 +44,7 @@ from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of
 
@@ -69,6 +70,7 @@ def prepare(
     flags: DrainParams,
     drain_timeout_s: float | None,
     detour: bool = True,
+    hooks: NodeHooks = NO_HOOKS,
     choice: SettingsChoice = _DEFAULT_CHOICE,
     say: Callable[[str], None],
 ) -> PreparedRollback:
@@ -88,7 +90,9 @@ def prepare(
     app.machines.add_nodes(nodes)
     if not down:
         refuse_unfinished(reader, _COMMAND, _concerned(nodes, node), nodes)
-    options = MaintenanceOptions(runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s)
+    options = MaintenanceOptions(
+        runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s, hooks=hooks
+    )
     is_control_plane = any(n.name == node and n.control_plane for n in nodes)
     if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
         return PreparedRollback(
@@ -149,6 +153,7 @@ def _prepare_node(
         settings=all(parse_api(reader.ask(n, queries.API, "0"))[1] == to for n in others),
         packages=host.source != "files",
         api_down=bool(cached),
+        hooks=options.hooks,
         address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,

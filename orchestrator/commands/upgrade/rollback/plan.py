@@ -20,6 +20,7 @@ from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S, MaintenanceOptions, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
@@ -46,6 +47,7 @@ class RollbackRequest:
     lacks_images: bool = False  # the kubelet has deleted images of the older version
     packages: bool = True  # the binaries come from packages
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
+    hooks: NodeHooks = NO_HOOKS
 
 
 def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
@@ -106,5 +108,5 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
     else:
         options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
         lane += MaintenanceSteps(build, planes, options, reason=f"back to {version}").out_of_service(node, work)
-    build.wave([*lane, step(TidyHost.Params(), FILE_S)])
+    build.wave([*request.hooks.around(build, node, lane), step(TidyHost.Params(), FILE_S)])
     return build.plan(KIND, f"roll back {node} to {to}")

@@ -190,8 +190,9 @@ class ServicesMethod(UpgradeMethod):
 
         return [
             self.steps.baseline(name),
-            *self._with_hooks(name, self.steps.out_of_service(name, work)),
-            self.steps.gate(name, "settled", "owners", "budgets"),
+            *self.steps.begin_node(name),
+            *self.steps.out_of_service(name, work),
+            *self.steps.end_node(name, self.steps.gate(name, "settled", "owners", "budgets")),
         ]
 
     def _switches(
@@ -214,7 +215,7 @@ class ServicesMethod(UpgradeMethod):
         return steps
 
     def _with_hooks(self, host: str, steps: Steps) -> Steps:
-        return [*self.before_hook(host), *steps, *self.after_hook(host)]
+        return [*self.steps.begin_node(host), *steps, *self.steps.end_node(host, disrupted=False)]
 
 
 def _by_host(services: Iterable[PlacedService]) -> Mapping[str, list[PlacedService]]:
@@ -279,5 +280,6 @@ def rollback(
     # A kubelet that is not running stops no pods, so a drain would wait forever.
     can_drain = is_node and all(placed.service.runs for placed in of_node)
     lane = steps.out_of_service(name, work) if can_drain else work(None)
+    lane = options.hooks.around(build, name, lane)
     build.wave([*lane, build.step(name, TidyHost.Params(), PATCH_S)])
     return build.plan("rollback", f"roll back {name} to {'etcd ' if services[0].component == ETCD else ''}{to}")

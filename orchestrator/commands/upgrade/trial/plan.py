@@ -53,7 +53,7 @@ class TrialMethod(KubeadmMethod):
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
-            lane += self.after_hook(node.name)
+            lane += self.steps.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
             self.pause("first-control-plane", node.name)

@@ -38,6 +38,7 @@ from orchestrator.maintenance.machines.remove.steps import (
     ask_api_servers,
     repair_api_hint,
 )
+from orchestrator.maintenance.rolling import safeguards
 from orchestrator.output.text import count
 
 #: The name for --accept that removes a node whose host is down.
@@ -97,6 +98,7 @@ def summary(plan: Plan, cluster: str) -> str:
     if len(nodes) > 1:
         lines.append(f"For each of the {len(nodes)} nodes, one at a time:")
     lines += [f"  {number}. {step}" for number, step in enumerate(steps, start=1)]
+    lines += [f"{label}: {text}" for label, text in safeguards.describe(plan).items()]
     if accepted:
         lines.append(f"Accepted: {', '.join(accepted)}")
     return "\n".join([*lines, "This cannot be undone.", ""])

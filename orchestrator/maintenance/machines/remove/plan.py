@@ -7,20 +7,24 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
-from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, empty_node, end_moves
+from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, await_interrupted, end_drains
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, was_unschedulable
 from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.machines.remove.steps import (
-    DETACH_S,
     DeleteNode,
     LeaveEtcd,
     ResetHost,
     ReturnNode,
     WaitForVolumes,
 )
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
 from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.rolling.volume_steps import GRACE_S
 
 KIND = "node-remove"
+_REASON = "node remove"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.
 MEMBER_S = 120.0
 #: Seconds for `kubeadm reset`, which stops the containers one at a time.
@@ -46,6 +50,9 @@ class RemoveRequest:
     owner: str  # the owner of the cordons
     flags: DrainParams  # the parameters of drains
     drain_timeout_s: float | None
+    hooks: NodeHooks = NO_HOOKS
+    safeguards: Safeguards = NO_SAFEGUARDS
+    cordon_first: bool = True  # so that no pod moves to a node that is removed next
 
 
 def remove_steps(
@@ -55,13 +62,19 @@ def remove_steps(
     # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
+    options = MaintenanceOptions(
+        "", request.owner, request.flags, request.drain_timeout_s, hooks=request.hooks, safeguards=request.safeguards
+    )
+    steps = MaintenanceSteps(build, (), options, reason=_REASON)
+    yield from steps.begin_node(name)
     drained = ""
     if target.answers:
         if not cordoned:
             yield _cordon(build, name, request)
-        yield from empty_node(build, name, request.flags, request.drain_timeout_s)
+        yield from steps.empty(name)
         drained = build.latest(name, DrainParams)
-        yield build.step(name, WaitForVolumes.Params(), DETACH_S + PATCH_TIMEOUT_S)
+        yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
+        yield from await_interrupted(build, name, request.flags, cordoned=True)
     if target.ids:
         leave = LeaveEtcd.Params(
             member=target.member, peers=target.peers, old=target.ids, unreachable=not target.answers, takes_out=True
@@ -70,16 +83,21 @@ def remove_steps(
     if target.answers:
         yield build.step(name, ResetHost.Params(drained=drained, takes_out=True), RESET_S)
         yield build.step(name, TidyHost.Params(), FILE_S)
-    yield build.step(name, DeleteNode.Params(), PATCH_TIMEOUT_S)
+    # The host's address is in the Node object, so a hook on the node cannot come after its deletion.
+    after = request.hooks.after_steps(build, name)
+    delete = build.step(name, DeleteNode.Params(), PATCH_TIMEOUT_S)
+    yield from (*after, delete) if request.hooks.after and request.hooks.after.on_node else (delete, *after)
+    yield from steps.custom_checks(name, "checks-after", disrupted=True)
 
 
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
-    """Remove nodes one at a time. All are cordoned first, so that no pod moves to a node that is removed next."""
+    """Remove nodes one at a time."""
     build = PlanBuilder(plan=name)
-    if cordons := [[_cordon(build, target.name, request)] for target in targets if target.answers]:
-        build.wave(*cordons)
+    reachable = [target.name for target in targets if target.answers]
+    if request.cordon_first and reachable:
+        build.wave(*([_cordon(build, node, request)] for node in reachable))
     for target in targets:
-        build.wave(remove_steps(build, target, request, cordoned=True))
+        build.wave(remove_steps(build, target, request, cordoned=request.cordon_first))
     names = [target.name for target in targets]
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
@@ -87,7 +105,7 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
     build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), ""))
-    end_moves(build, plan, previous)
+    end_drains(build, plan, previous)
     leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in previous}
     resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in previous}
     found = {
@@ -113,4 +131,4 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
 
 
 def _cordon(build: PlanBuilder, node: str, request: RemoveRequest) -> Step[Cordon.Params]:
-    return build.step(node, Cordon.Params(owner=request.owner, reason="node remove"), PATCH_TIMEOUT_S)
+    return build.step(node, Cordon.Params(owner=request.owner, reason=_REASON), PATCH_TIMEOUT_S)

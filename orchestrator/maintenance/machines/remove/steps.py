@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
-from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
+from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import check_result
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
@@ -33,14 +33,13 @@ from orchestrator.maintenance.etcd.membership import lacks_quorum_after
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.eviction.cordon_steps import CordonFacts, RestoreScheduling
 from orchestrator.maintenance.packages.steps import job_status, run_job
+from orchestrator.maintenance.rolling.volume_steps import GRACE_S, AwaitDetach
 from orchestrator.shell import invocation, script
 
 #: Kubernetes files and processes on a host: none after a reset. No arguments.
 LEFT = define("left", script(__file__, "list_left.sh"), 30.0)
 #: Where the host's kubelet reaches the API. No arguments.
 SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
-#: How long to wait for volumes. Those of DaemonSets stay attached until the reset.
-DETACH_S = 120.0
 #: The file that makes a kubelet a node's. Source: kubeadm's documentation, "Implementation details".
 KUBELET = "/etc/kubernetes/kubelet.conf"
 #: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. A kubelet would
@@ -64,37 +63,20 @@ def ask_api_servers(reader: ClusterReader, names: Sequence[str]) -> tuple[str, l
     return why, [answer.item for answer in answers if not answer.error]
 
 
-class WaitForVolumes(Wait):
-    """Wait until the volumes of evicted pods are detached, while the kubelet can still unmount them."""
+class WaitForVolumes(AwaitDetach):
+    """Wait until the volumes of evicted pods are detached, but not for long: the reset unmounts what is left."""
 
     name = "remove.detach"
-    label = "wait for volumes to detach"
 
     class Params(StepParams, frozen=True):
         """No parameters: the step waits for all volumes of its node."""
 
-    class Facts(StepFacts, frozen=True, kw_only=True):
-        attached: list[str]
-        waited_s: float
-
-    def describe(self, step: Step[Any]) -> str:
-        return "wait until volumes are detached"
-
-    def __init__(self, tools: Tools | None = None) -> None:
-        super().__init__(tools)
-        self._since: dict[str, float] = {}  # step -> when this process first probed it
-
-    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        now = self.clock.now()
-        waited_s = now - self._since.setdefault(step.id, now)
-        return self.Facts(attached=list(reader.node(step.node).attached_volumes), waited_s=waited_s)
-
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: AwaitDetach.Facts, step: Step[Any], previous: Previous) -> Decision:
         """Done without volumes, or after the wait."""
         if not facts.attached:
             return Done("no volume is attached")
         why = f"attached: {', '.join(facts.attached[:5])}"
-        return Done(f"{why}; the reset unmounts them") if facts.waited_s >= DETACH_S else Needed(why)
+        return Done(f"{why}; the reset unmounts them") if facts.waited_s >= GRACE_S else Needed(why)
 
 
 class LeaveEtcd(MemberListStep):

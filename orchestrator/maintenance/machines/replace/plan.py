@@ -77,19 +77,20 @@ def _leave(
     steps: MaintenanceSteps, one: Replacement, machines: Machines, request: add.AddRequest, new: tuple[str, ...]
 ) -> Iterator[Step[Any]]:
     """Drain the old worker, wait until its workloads are ready elsewhere, and only then remove it."""
-    removal = remove.RemoveRequest(steps.options.owner, steps.options.flags, steps.options.drain_timeout_s)
+    options = steps.options
+    removal = remove.RemoveRequest(
+        options.owner, options.flags, options.drain_timeout_s, options.hooks, options.safeguards
+    )
     yield steps.baseline(one.old)
-    removed = ""
     for step in remove.remove_steps(steps.build, remove.RemoveTarget(one.old), removal):
         yield step
-        removed = step.id
         if step.action == DrainParams.ACTION:
             yield steps.gate(one.old, "settled", "owners", "budgets", version=request.version, serving=new)
     if machines.destroy:
         destroy = DestroyMachine.Params(
             argv=machines.destroy,
             run_timeout_s=machines.timeout_s,
-            removed=removed,
+            removed=steps.build.latest(one.old, DeleteNode.Params),
             address=one.address,
             provider=one.provider,
         )

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import os
 from collections.abc import Callable, Iterator
 from functools import cache, partial
 from pathlib import Path
@@ -18,6 +16,7 @@ from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.packages.files import checksums
 from orchestrator.maintenance.packages.files.cache import MOST_BYTES, cached, unpack
 from orchestrator.maintenance.packages.files.directory import FoundFile, read_directory
+from orchestrator.transport import web
 
 #: The image archives that are looked for. Kubernetes publishes the first four.
 IMAGES = (*CONTROL_PLANE, "kube-proxy", "etcd", "coredns", "pause")
@@ -86,12 +85,11 @@ class Mirror:
     def _get(self, method: str, path: str, most_bytes: int, write: Callable[[bytes], object]) -> bool:
         """Send a request. Return False if the file does not exist."""
         url = shown = f"{self.url}/{path}"
-        remedy = "check that this machine can reach the server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc are used"
         try:
             for _ in range(_REDIRECTS):
-                with _connections(url) as pool:
+                with web.connections(url) as pool:
                     request = partial(pool.request, timeout=_TIMEOUT, retries=_RETRIES, redirect=False)
-                    answer = request(method, url, headers=_login(url), preload_content=False, decode_content=False)
+                    answer = request(method, url, headers=web.login(url), preload_content=False, decode_content=False)
                     if location := answer.get_redirect_location():
                         url = urljoin(url, location)
                         continue
@@ -99,7 +97,7 @@ class Mirror:
                     if answer.status in (403, 404):
                         return False
                     if answer.status != 200:
-                        raise Refused(f"{shown}: {answer.status} {answer.reason}", remedy=remedy)
+                        raise Refused(f"{shown}: {answer.status} {answer.reason}", remedy=web.REMEDY)
                     for piece in answer.stream(1 << 20, decode_content=False):
                         most_bytes -= len(piece)
                         if most_bytes < 0:
@@ -107,35 +105,5 @@ class Mirror:
                         write(piece)
                     return True
         except urllib3.exceptions.HTTPError as err:
-            raise Refused(f"cannot download {shown}: {getattr(err, 'reason', err)}", remedy=remedy) from err
+            raise Refused(f"cannot download {shown}: {getattr(err, 'reason', err)}", remedy=web.REMEDY) from err
         raise Refused(f"{shown} redirects more than {_REDIRECTS} times", remedy="check the URL")
-
-
-def _connections(url: str) -> urllib3.PoolManager:
-    proxy = proxies.of_environment(url, os.environ)
-    if not proxy:
-        return urllib3.PoolManager()
-    if proxy.startswith("socks"):
-        from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415  rare
-
-        return SOCKSProxyManager(proxy)
-    parts = urlsplit(proxy)
-    login = _basic(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
-    return urllib3.ProxyManager(proxies.shown(proxy), proxy_headers={"Proxy-Authorization": login} if login else {})
-
-
-def _login(url: str) -> dict[str, str]:
-    """Return the header with the credentials that `~/.netrc` has for the server, as curl and apt do."""
-    import netrc  # noqa: PLC0415  rare
-
-    try:
-        found = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
-    except FileNotFoundError:
-        return {}
-    except (OSError, netrc.NetrcParseError):  # its message may have a password
-        raise BadUsage("cannot read ~/.netrc", remedy="check its syntax, and run: chmod 600 ~/.netrc") from None
-    return {"Authorization": _basic(found[0], found[2] or "")} if found else {}
-
-
-def _basic(user: str, password: str) -> str:
-    return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"

@@ -5,10 +5,10 @@ from unittest.mock import ANY
 
 import pytest
 
-from orchestrator.commands.upgrade.options import HookCommand
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, CommandVanished, FactUnreadable, Paused, SnapshotInvalid
 from orchestrator.maintenance.backups.snapshot_steps import read_record
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.rolling.steps import CLEAR
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import LIST, FakePackage
@@ -318,7 +318,9 @@ def test_hook_gets_its_node_and_run(world, on_node, where):
 
 
 def test_a_hook_that_ran_in_another_process_runs_again(world):
-    stage = Stage(world, "hook.run", "node-1", more="after", request={"after": HookCommand(("tell",), 30.0)})
+    stage = Stage(
+        world, "hook.run", "node-1", more="after", request={"hooks": NodeHooks(after=HookCommand(("tell",), 30.0))}
+    )
     stage.apply()
 
     stage.restart()
@@ -327,7 +329,9 @@ def test_a_hook_that_ran_in_another_process_runs_again(world):
 
 
 def test_failing_hook_stops_the_run_with_its_output(world):
-    stage = Stage(world, "hook.run", "node-1", more="before", request={"before": HookCommand(("ask",), 30.0)})
+    stage = Stage(
+        world, "hook.run", "node-1", more="before", request={"hooks": NodeHooks(before=HookCommand(("ask",), 30.0))}
+    )
     world.site.hook_rc = 3
 
     with pytest.raises(CommandFailed, match="not today") as caught:

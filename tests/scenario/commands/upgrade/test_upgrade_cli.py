@@ -19,7 +19,7 @@ from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.rolling.steps import hook_command
+from orchestrator.maintenance.hook_steps import hook_command
 from orchestrator.operations import App
 from tests.fakes.application import SERVER, SiteApps
 from tests.fakes.site import FakeSite

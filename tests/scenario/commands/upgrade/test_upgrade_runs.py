@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.commands.upgrade.options import HookCommand
 from orchestrator.engine import journal
 from orchestrator.engine.plan import Blocked
 from orchestrator.errors import CommandFailed, Paused
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.site_machines import LIST
@@ -169,7 +169,7 @@ KINDS = {
     "1+2": ({}, {}, 1),
     "3+1": (
         {"planes": 3, "workers": 1},
-        {"before": HookCommand(("notify",), 30.0), "after": HookCommand(("tell",), 30.0, on_node=True)},
+        {"hooks": NodeHooks(HookCommand(("notify",), 30.0), HookCommand(("tell",), 30.0, on_node=True))},
         7,
     ),
     "1+4": ({"workers": 4, "max_unavailable": 2}, {}, 7),

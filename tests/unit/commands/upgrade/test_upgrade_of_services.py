@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.services import ClusterServices, HostServices
-from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.plan import upgrade
 from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
 from orchestrator.commands.upgrade.services import checks, facts, output, plan
@@ -19,6 +19,7 @@ from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.packages.files.facts import ProgramFile
 from tests.fakes.services import members, placed, section
 from tests.fakes.steps import decision_of
@@ -114,7 +115,7 @@ def test_hooks_run_around_each_visit_of_a_host():
     hook = HookCommand(("true",), 5.0)
     stopped = placed("a", "kube-apiserver", pid=0)
 
-    found = lanes(made(layout(stopped, planes=("a",)), before=hook, after=hook))
+    found = lanes(made(layout(stopped, planes=("a",)), hooks=NodeHooks(hook, hook)))
 
     assert "a: hook.run:before etcd hook.run:after gate:served" in found
     assert "a: note hook.run:before kube-apiserver gate:upgraded hook.run:after" in found

@@ -9,11 +9,12 @@ from orchestrator import suggest
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import summary
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
-from orchestrator.commands.upgrade.options import HookCommand, UpgradeOptions
+from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.findings import Finding, Severity, accept_flags, findings_text, refusal
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.rolling.durations import durations, node_kind, step_name
 from orchestrator.output import bodies
 from tests.fakes import steps
@@ -116,7 +117,7 @@ def test_kubeadms_check_name_keeps_its_dash():
 
 def test_steps_show_their_variant():
     hook = HookCommand(("true",), 60.0)
-    request = UpgradeOptions("upgrade-1", "ann@laptop", FLAGS, 60.0, before=hook, after=hook)
+    request = UpgradeOptions("upgrade-1", "ann@laptop", FLAGS, 60.0, hooks=NodeHooks(hook, hook))
     nodes = [UpgradeNode(name, control_plane=name != "w") for name in ("cp-1", "cp-2", "w")]
 
     text = " ".join(table(made=upgrade(nodes, HOPS, request)).split())

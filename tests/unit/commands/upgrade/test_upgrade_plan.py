@@ -6,10 +6,11 @@ import msgspec
 import pytest
 
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode, control_plane_order
-from orchestrator.commands.upgrade.options import PAUSES, HookCommand, UpgradeOptions, check, workers_mode
+from orchestrator.commands.upgrade.options import PAUSES, UpgradeOptions, check, workers_mode
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strategy
 from orchestrator.maintenance.system.options import SystemOptions
 from orchestrator.maintenance.system.plan import HostTask
@@ -92,8 +93,7 @@ PLANS = {
     "two hops": plan([*planes("p1", "p2"), *workers("a", "b")], V137, V138),
     "with hooks": plan(
         [*planes("cp"), *workers("a")],
-        before=HookCommand(("notify", "now"), 30.0),
-        after=HookCommand(("tell",), 20.0, on_node=True),
+        hooks=NodeHooks(HookCommand(("notify", "now"), 30.0), HookCommand(("tell",), 20.0, on_node=True)),
         pause_after="first-worker",
     ),
     "nothing to go to": upgrade(workers("a"), (), UpgradeOptions("upgrade-7", "ann@pc", FLAGS, None)),
@@ -304,7 +304,9 @@ def test_workers_are_prepared_during_the_previous_node():
     assert {s.node for wave in made.waves[1:4] for lane in wave.lanes for s in lane.steps} == {"p1", "p2", "p3"}
 
 
-@pytest.mark.parametrize("request_", [{"pause_after": "first-worker"}, {"before": HookCommand(("notify",), 30.0)}])
+@pytest.mark.parametrize(
+    "request_", [{"pause_after": "first-worker"}, {"hooks": NodeHooks(before=HookCommand(("notify",), 30.0))}]
+)
 def test_workers_are_not_touched_ahead_of_a_pause_or_of_their_hook(request_):
     made = plan([*planes("cp"), *workers("a", "b")], **request_)
 

@@ -6,9 +6,9 @@ import pytest
 
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.forecast import drains, plan, replacements
 from orchestrator.maintenance.forecast.facts import Verdict
-from orchestrator.maintenance.forecast.lookup import application
 from orchestrator.maintenance.forecast.replacements import RiskKind
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS, by_name

@@ -160,29 +160,28 @@ def test_created_machines_have_the_name_of_the_old_worker_with_the_new_version()
 
 
 @pytest.mark.parametrize(
-    ("machines", "strategy", "hooks", "why"),
+    ("machines", "strategy", "why"),
     [
-        (Machines(("x",), ("make",)), "replace", False, "--machines and --create-machine"),
-        (Machines(), "replace", False, "--strategy replace"),
-        (Machines(destroy=("scrap",)), "auto", False, "--destroy-machine"),
-        (HOSTS, "rolling", False, "--strategy rolling"),
-        (COMMANDS, "all-at-once", False, "--strategy all-at-once"),
-        (HOSTS, "auto", True, "--before-node and --after-node"),
+        (Machines(("x",), ("make",)), "replace", "--machines and --create-machine"),
+        (Machines(), "replace", "--strategy replace"),
+        (Machines(destroy=("scrap",)), "auto", "--destroy-machine"),
+        (HOSTS, "rolling", "--strategy rolling"),
+        (COMMANDS, "all-at-once", "--strategy all-at-once"),
     ],
 )
-def test_options_that_contradict_each_other_are_refused(machines, strategy, hooks, why):
+def test_options_that_contradict_each_other_are_refused(machines, strategy, why):
     with pytest.raises(BadUsage, match=why) as caught:
-        check(machines, strategy, hooks=hooks)
+        check(machines, strategy)
 
     assert caught.value.remedy
 
 
 @pytest.mark.parametrize(
-    ("machines", "strategy", "hooks"),
-    [(HOSTS, "replace", False), (COMMANDS, "auto", False), (Machines(), "rolling", True), (Machines(), "auto", True)],
+    ("machines", "strategy"),
+    [(HOSTS, "replace"), (COMMANDS, "auto"), (Machines(), "rolling"), (Machines(), "auto")],
 )
-def test_options_that_belong_together_are_not_refused(machines, strategy, hooks):
-    check(machines, strategy, hooks=hooks)
+def test_options_that_belong_together_are_not_refused(machines, strategy):
+    check(machines, strategy)
 
 
 # ---- labels and taints ----------------------------------------------------------------------------------------------

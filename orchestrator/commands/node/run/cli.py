@@ -1,0 +1,104 @@
+"""`node run`."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from orchestrator.cli.command_line import TRAILING_COMMAND
+from orchestrator.cli.declare import command
+from orchestrator.cli.drain_flags import DrainFlags
+from orchestrator.cli.hook_flags import HookFlags
+from orchestrator.cli.host_maintenance import MaintenanceFlags, WorkerStrategy, maintain_hosts
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.options import Common
+from orchestrator.commands.node.run.files import with_files
+from orchestrator.errors import BadUsage
+from orchestrator.kube import versions
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.system.host_command import HostCommand
+from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
+
+#: Quoted text in which a shell expands nothing.
+_LITERAL = re.compile("'[^']*'|\"[^\"$`]*\"")
+_SHELL_SYNTAX = re.compile(r"[\n|&;<>()$`*?~]|^\w+=")
+
+CommandText = Annotated[
+    str,
+    typer.Option(TRAILING_COMMAND, metavar="COMMAND", help="A shell command, instead of the words after --."),
+]
+Files = Annotated[
+    list[Path] | None,
+    typer.Option("--file", metavar="FILE", help="Copy this file to the command's directory. Can be repeated."),
+]
+Timeout = Annotated[str, typer.Option("--timeout", metavar="DURATION", help="Kill the command after this long.")]
+Reboot = Annotated[
+    RebootPolicy,
+    typer.Option("--reboot", metavar="WHEN", help="Reboot after the command: always, if-required or never."),
+]
+KubeletVersion = Annotated[
+    str,
+    typer.Option(
+        "--kubelet-version", metavar="VERSION",
+        help="Wait until each node reports this version. Control plane nodes go first, and nodes that already have it "
+        "are skipped.",
+    ),
+]  # fmt: skip
+
+
+@command(
+    "orchestrator node run --all -- ./install-containerd-2.sh",
+    "orchestrator node run node-1 node-2 --reboot always -- fwupdmgr update -y",
+    "orchestrator node run --all --canary 1 --soak 10m --file runc -- ./swap.sh",
+    ssh=True, changes=True, window=True,
+)  # fmt: skip
+def run(
+    *,
+    text: CommandText = "",
+    files: Files = None,
+    timeout: Timeout = "1h",
+    reboot: Reboot = RebootPolicy.NEVER,
+    kubelet_version: KubeletVersion = "",
+    selection: NodeSelection,
+    flags: MaintenanceFlags,
+    drains: DrainFlags,
+    hooks: HookFlags,
+    common: Common,
+) -> None:
+    """Drain nodes one at a time, and run the command after -- on each host, as root.
+
+    A script with a relative path, such as ./install.sh, is copied from this machine. The command continues if the
+    connection breaks, and `resume` does not repeat it where it has succeeded. The next node starts once the cluster is
+    healthy again.
+    """
+    argv, local_files = with_files(_words(text), files or ())
+    timeout_s = duration(timeout, "--timeout")
+    if timeout_s < 1:
+        raise BadUsage(f'--timeout "{timeout}" is too short', remedy="pass a duration such as 30m")
+    work = HostCommand(argv, timeout_s, local_files, _version(kubelet_version))
+    hosts = HostOptions(policy=reboot, command=work)
+    maintain_hosts(selection, hosts, WorkerStrategy("rolling"), flags=flags, drains=drains, hooks=hooks, common=common)
+
+
+def _words(text: str) -> tuple[str, ...]:
+    """Return the command line. A string that uses the syntax of a shell runs in one, until its first failure."""
+    if _SHELL_SYNTAX.search(_LITERAL.sub("x", text.strip())):
+        return ("sh", "-ec", text)
+    try:
+        words = tuple(shlex.split(text))
+    except ValueError as err:
+        raise BadUsage(f"invalid command: {err}", remedy="quote it as you would in a shell") from err
+    if not words or not words[0]:
+        raise BadUsage("no command is given", remedy="put it at the end, after --, as in: -- ./install.sh")
+    return words
+
+
+def _version(text: str) -> versions.Version | None:
+    version = versions.parse(text)
+    if text and (version is None or text.count(".") < 2):
+        raise BadUsage(f'invalid --kubelet-version "{text}"', remedy="pass a full version, such as v1.37.2+k3s1")
+    return version

@@ -1,0 +1,1 @@
+"""The user's own health checks, and the built-in ones for storage."""

@@ -1,0 +1,112 @@
+"""Judge the alerts of an Alertmanager. Pure.
+
+Source: Alertmanager, `api/v2/openapi.yaml`. An alert that is silenced or inhibited has the state `suppressed`, and one
+that is still pending in Prometheus is not listed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+
+import msgspec
+
+from orchestrator.decoding import decoder
+from orchestrator.kube.model import WebAnswer
+from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
+from orchestrator.text import elapsed
+
+ALERTS, STATUS = "/api/v2/alerts", "/api/v2/status"
+#: Source: kube-prometheus: Watchdog always fires and InfoInhibitor often does. Both have this severity.
+DEFAULT_MATCHERS = ('severity!="none"',)
+#: Alertmanager keeps alerts only in memory, so after a restart it lacks them until Prometheus sends them again.
+#: Source: Prometheus, `--rules.alert.resend-delay` and `evaluation_interval`: one minute each by default.
+REFILL_S = 120.0
+#: The labels that say what an alert is about, best first.
+_SUBJECTS = ("node", "pod", "instance", "namespace")
+_MATCHER = re.compile(
+    r'\s*(?P<label>[A-Za-z_][\w.]*)\s*(?P<sign>=~|!~|!=|=)\s*(?P<value>"(?:\\.|[^"\\])*"|[^"=,]*?)\s*'
+)
+_LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_SERVICE = re.compile(rf"(?P<namespace>{_LABEL})/(?P<service>(?:https?:)?{_LABEL}:{_LABEL})(?P<prefix>/[\w./-]*)?")
+
+
+@dataclass(frozen=True, slots=True)
+class Matcher:
+    """A label matcher. As in Alertmanager, a missing label is empty, and a pattern must match the whole value."""
+
+    label: str
+    pattern: re.Pattern[str]
+    negated: bool
+
+    def holds(self, labels: Mapping[str, str]) -> bool:
+        """Return whether an alert with these labels is selected."""
+        return bool(self.pattern.fullmatch(labels.get(self.label, ""))) != self.negated
+
+
+@dataclass(frozen=True, slots=True)
+class ProxiedService:
+    """An Alertmanager that is reached through the API server."""
+
+    namespace: str
+    service: str  # `[https:]NAME:PORT`
+    prefix: str  # its `--web.route-prefix`
+
+
+class _State(msgspec.Struct):
+    state: str
+
+
+class _Alert(msgspec.Struct):
+    fingerprint: str
+    labels: dict[str, str]
+    status: _State
+
+
+class _Status(msgspec.Struct):
+    uptime: datetime  # when it started
+
+
+def parse_matcher(text: str) -> Matcher:
+    """Parse a matcher such as `severity=~"critical|warning"`. Raise ValueError."""
+    found = _MATCHER.fullmatch(text)
+    if found is None:
+        raise ValueError(f'`{text}` must be one matcher, such as `severity="critical"`; list several as separate items')
+    value = found["value"]
+    if value.startswith('"'):
+        value = re.sub(r'\\([\\"])', r"\1", value[1:-1])
+    try:
+        pattern = re.compile(value if "~" in found["sign"] else re.escape(value))
+    except re.error as err:
+        raise ValueError(f"`{value}` is not a valid regular expression: {err}") from err
+    return Matcher(found["label"], pattern, negated=found["sign"].startswith("!"))
+
+
+def proxied_service(address: str) -> ProxiedService | None:
+    """Parse `NAMESPACE/[https:]SERVICE:PORT[/PREFIX]`; None if the address has another form."""
+    found = _SERVICE.fullmatch(address)
+    return found and ProxiedService(found["namespace"], found["service"], (found["prefix"] or "").rstrip("/"))
+
+
+def judge(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResult:
+    """Return the firing alerts that the check's matchers select."""
+    try:
+        alerts = decoder(list[_Alert]).decode(listed.body)
+        started = decoder(_Status).decode(status.body).uptime
+    except msgspec.DecodeError:
+        return CheckResult(check, error=f"{check.alertmanager} does not respond like an Alertmanager")
+    matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
+    firing = (alert for alert in alerts if alert.status.state != "suppressed")
+    selected = (alert for alert in firing if all(matcher.holds(alert.labels) for matcher in matchers))
+    problems = {alert.fingerprint: f"{_describe(alert)} is firing" for alert in selected}
+    is_new = status.at - started.timestamp() < REFILL_S
+    incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if is_new else ""
+    return CheckResult(check, problems, incomplete=incomplete)
+
+
+def _describe(alert: _Alert) -> str:
+    name = alert.labels.get("alertname", "an alert")
+    subject = next((alert.labels[label] for label in _SUBJECTS if label in alert.labels), "")
+    return f"{name} ({subject})" if subject else name

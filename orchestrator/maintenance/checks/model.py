@@ -1,0 +1,66 @@
+"""A health check as plans store it, and its result. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+import msgspec
+
+from orchestrator.text import names
+
+#: How many problems of one check a message lists.
+MOST_PROBLEMS = 3
+
+
+class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One check. `file.KEYS` describes the fields that users write. Journals store them, so never rename one."""
+
+    name: str
+    source: str = ""  # `FILE:LINE`
+    enabled: bool = True
+    storage: bool = False
+    stable_for_s: float | None = None
+
+    objects: str = ""
+    namespace: str = ""
+    selector: str = ""
+    wait_for: tuple[str, ...] = ()
+    unless: tuple[str, ...] = ()
+    reasons: str = ""
+    updated: str = ""
+    optional: bool = False
+    path: str = ""  # where the API server lists the objects; set when the plan is made
+
+    alertmanager: str = ""
+    matchers: tuple[str, ...] = ()
+
+    command: str = ""
+    directory: str = ""  # where the command runs
+
+    known: tuple[str, ...] = ()  # the subjects that were failing before the run, and are not required
+
+
+@dataclass(frozen=True, slots=True)
+class CheckResult:
+    """What a check found."""
+
+    check: HealthCheck
+    problems: Mapping[str, str] = field(default_factory=dict)  # subject, such as an object or an alert -> its problem
+    error: str = ""  # why there is no result
+    versions: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
+    incomplete: str = ""  # why problems may still be missing
+
+    @property
+    def failure(self) -> str:
+        """Why the check does not pass, without what was failing before the run; "" if it passes."""
+        if self.error:
+            return f"cannot be checked: {self.error}"
+        known = set(self.check.known)
+        new = [text for subject, text in self.problems.items() if subject not in known]
+        return names(list(dict.fromkeys(new)), MOST_PROBLEMS)
+
+
+def check_names(checks: Iterable[HealthCheck]) -> str:
+    """Return the names of the checks, for a message."""
+    return ", ".join(check.name for check in checks)

@@ -1,0 +1,76 @@
+"""The settings that pace rolling maintenance. The settings file and playbooks have the same keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
+
+from orchestrator.maintenance.checks import file
+from orchestrator.maintenance.checks.file import CheckReader, Key, as_written
+from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.yaml_file import Mistake, compose
+
+BUILTIN = Path(__file__).with_name("builtin.yaml")
+#: A playbook passes its settings to its commands in this variable, as JSON. It is not meant for users.
+FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
+CHECKS = "health-checks"
+_DURATIONS = {
+    "health-timeout": Key("timeout_s", "duration", "", "How long to wait for the health checks; 0 means no limit."),
+    "load-balancer-delay": Key(
+        "balancer_delay_s", "duration", "", "How long load balancers need to remove or add a node; 0 sets no label."
+    ),
+}
+KEYS = (CHECKS, *_DURATIONS)
+
+
+class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one file sets. None stands for a key that it does not have."""
+
+    checks: tuple[HealthCheck, ...] = ()
+    timeout_s: float | None = None
+    balancer_delay_s: float | None = None
+
+    def overridden_by(self, other: RollSettings) -> RollSettings:
+        """Return the settings of both. A check of `other` replaces the one with the same name."""
+        return RollSettings(
+            tuple({check.name: check for check in (*self.checks, *other.checks)}.values()),
+            self.timeout_s if other.timeout_s is None else other.timeout_s,
+            self.balancer_delay_s if other.balancer_delay_s is None else other.balancer_delay_s,
+        )
+
+    @property
+    def enabled_checks(self) -> tuple[HealthCheck, ...]:
+        """The checks that are not turned off."""
+        return tuple(check for check in self.checks if check.enabled)
+
+
+def read(
+    root: yaml.Node | None, path: Path, text: Callable[[yaml.Node], str] = as_written
+) -> tuple[RollSettings, list[Mistake]]:
+    """Read these settings from the top level of a file. Other keys are ignored."""
+    pairs = root.value if isinstance(root, yaml.MappingNode) else ()
+    nodes = {str(key.value).strip(): value for key, value in pairs}
+    reader = CheckReader(path, text)
+    durations = {key.field: reader.value(name, key, nodes[name]) for name, key in _DURATIONS.items() if name in nodes}
+    checks = reader.checks(nodes[CHECKS]) if CHECKS in nodes else ()
+    return RollSettings(checks, **durations), reader.mistakes
+
+
+@cache
+def defaults() -> RollSettings:
+    """Return the built-in checks and durations."""
+    root, _ = compose(BUILTIN.read_text(encoding="utf-8"))
+    found, _ = read(root, BUILTIN)
+    checks = tuple(msgspec.structs.replace(check, source="built in") for check in found.checks)
+    return RollSettings(checks, timeout_s=3600.0, balancer_delay_s=30.0)
+
+
+def schema() -> Mapping[str, Any]:
+    """Return the JSON Schema of each key."""
+    durations = {name: {"type": ["string", "number"], "description": key.about} for name, key in _DURATIONS.items()}
+    return {CHECKS: file.schema(), **durations}

@@ -1,0 +1,53 @@
+"""The step that waits until the workloads of `--interrupt` are back."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from orchestrator.engine.actions import Wait
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.kube.protocols import KubeReader
+from orchestrator.maintenance.drain.interruption import pods_of_workload
+from orchestrator.maintenance.drain.steps import Drain
+from orchestrator.text import names
+
+
+class AwaitInterrupted(Wait):
+    """Wait until each workload that a drain interrupted has as many Ready pods as before."""
+
+    name = "workload.await"
+    label = "wait for interrupted workloads"
+
+    class Params(StepParams, frozen=True):
+        """The workloads, and the drain."""
+
+        workloads: tuple[str, ...]
+        drain: str  # the ID of the drain's step
+        cordoned: bool  # the node stays cordoned, so workloads that can only run there are not waited for
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        ready: dict[str, int] = {}  # workload -> its Ready pods
+        why: dict[str, str] = {}  # workload -> why a pod is not Ready
+
+    def describe(self, step: Step[Any]) -> str:
+        return f"wait until Ready again, if interrupted: {names(step.params.workloads)}"
+
+    def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
+        found = {name: pods_of_workload(reader, name) for name in step.params.workloads}
+        return self.Facts(
+            ready={name: sum(pod.ready for pod in pods) for name, pods in found.items()},
+            why={name: pod.waiting_why for name, pods in found.items() for pod in pods if not pod.ready},
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        before = recorded(previous, step.params.drain, Drain.Facts) or Drain.Facts()
+        stranded = before.stranded if step.params.cordoned else []
+        for name, had in before.interrupted.items():
+            if facts.ready.get(name, 0) < had and name not in stranded:
+                why = facts.why.get(name)
+                return Needed(
+                    f"{name} has {facts.ready.get(name, 0)} of {had} pods Ready" + (f" ({why})" if why else "")
+                )
+        if stranded:
+            return Done(f"down until {step.node} is uncordoned: {names(stranded)}")
+        return Done(f"back: {names(list(before.interrupted))}" if before.interrupted else "none was interrupted")

@@ -1,0 +1,155 @@
+"""Steps that take a node out of external load balancers, and put it back.
+
+Source: Kubernetes, "Well-Known Labels": service controllers and MetalLB follow the label. Since 1.19 they ignore a
+cordon (kubernetes#90823). No API reports when a balancer has noticed, so these steps wait for a fixed time.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable
+from typing import Any
+
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.plan import Decision, Done, Needed, Plan, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.errors import ApiNotFound
+from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, BalancerExclusion, LoadBalancer, Node
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.text import elapsed
+
+
+def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadBalancer], *, drained: bool) -> str:
+    """Return why excluding the node would leave a load balancer without a backend; "" if it would not."""
+    others = {n.name for n in nodes if n.name != node and n.ready and EXCLUDE_FROM_BALANCERS not in n.labels}
+    if not others:
+        return "it is the last node that serves"
+    for balancer in (each for each in balancers if each.local):
+        if balancer.nodes is None and not drained:
+            return f"it may be the last node that serves {balancer.service}, whose endpoints cannot be read"
+        if balancer.nodes and node in balancer.nodes and not balancer.nodes & others:
+            return f"it is the last node that serves {balancer.service}"
+    return ""
+
+
+class LeaveBalancers(Converge):
+    """Label the node, and wait until balancers have noticed.
+
+    A plan has this step before the drain and again after it. The first one only waits if balancers send requests
+    straight to pods of this node (`externalTrafficPolicy: Local`). Otherwise the drain counts toward the delay.
+    """
+
+    name = "balancer.leave"
+    label = "remove from load balancers"
+
+    class Params(StepParams, frozen=True):
+        """The delay. `plan` marks the label as this run's."""
+
+        delay_s: float
+        drained: bool = False
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        labeled: bool = False
+        since_s: float | None = None  # how long ago this run set the label; None if it did not
+        needed_because: str = ""  # why the node must not be labeled
+        local: bool = False  # balancers send requests straight to pods on the node
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._one_at_a_time = threading.Lock()  # or parallel lanes could label the last two nodes
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        nodes, balancers = reader.nodes(), reader.load_balancers()
+        node = next((each for each in nodes if each.name == step.node), None) or reader.node(step.node)
+        own = _own_exclusion(node, step)
+        return self.Facts(
+            labeled=EXCLUDE_FROM_BALANCERS in node.labels,
+            since_s=max(0.0, self.clock.wall() - own.at) if own else None,
+            needed_because=why_still_needed(step.node, nodes, balancers, drained=step.params.drained),
+            local=any(step.node in (each.nodes or ()) for each in balancers),
+        )
+
+    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
+        """Read only the node: which others serve will have changed by the time of this step."""
+        return self.Facts(labeled=EXCLUDE_FROM_BALANCERS in reader.node(step.node).labels)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.labeled:
+            if facts.needed_because:
+                return Done(f"not removed: {facts.needed_because}")
+            return Needed("set the label, unless it is the last node that serves", again=True)
+        if facts.since_s is None:
+            return Done("already excluded, not by this run")
+        if _left_s(facts, step) > 0:
+            return Needed(_waiting(step), again=True)
+        return Done("excluded")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        with self._one_at_a_time:
+            facts = self.probe(writer, step)
+            if not facts.labeled and not facts.needed_because:
+                run.guard()
+                exclusion = BalancerExclusion(step.params.plan, self.clock.wall())
+                writer.exclude_from_balancers(writer.node(step.node), exclusion)
+                facts = self.Facts(labeled=True, since_s=0.0, local=facts.local)
+        _pause(run, _left_s(facts, step), _waiting(step))
+
+
+class RejoinBalancers(Converge):
+    """Remove the label if the run `plan` set it. Then wait, so that the next node does not leave before this serves."""
+
+    name = "balancer.rejoin"
+    label = "return to load balancers"
+    quick = True
+
+    class Params(StepParams, frozen=True):
+        """The delay; 0 if no other node follows."""
+
+        delay_s: float
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        excluded: bool = False  # by that run
+        at: float = 0.0  # the time of the probe, by the wall clock
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            excluded = _own_exclusion(reader.node(step.node), step) is not None
+        except ApiNotFound:  # the run has removed the node
+            excluded = False
+        return self.Facts(excluded=excluded, at=self.clock.wall())
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        is_preview_of_roll = step.params.delay_s > 0 and not previous
+        if facts.excluded or is_preview_of_roll:
+            return Needed("remove the label that the run set")
+        first = recorded(previous, step.id, self.Facts)
+        if first is None or not first.excluded:
+            return Done("not excluded by the run")
+        if facts.at < first.at + step.params.delay_s:
+            return Needed(_waiting(step))
+        return Done("no longer excluded")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if facts.excluded:
+            run.guard()
+            writer.exclude_from_balancers(writer.node(step.node), None)
+        _pause(run, step.params.delay_s, _waiting(step))
+
+
+def _own_exclusion(node: Node, step: Step[Any]) -> BalancerExclusion | None:
+    return node.exclusion if node.exclusion and node.exclusion.run == step.params.plan else None
+
+
+def _left_s(facts: LeaveBalancers.Facts, step: Step[LeaveBalancers.Params]) -> float:
+    if facts.since_s is None or not (step.params.drained or facts.local):
+        return 0.0
+    return step.params.delay_s - facts.since_s
+
+
+def _waiting(step: Step[Any]) -> str:
+    return f"giving load balancers {elapsed(step.params.delay_s)} to notice"
+
+
+def _pause(run: StepContext, seconds: float, why: str) -> None:
+    end = run.clock.now() + seconds
+    poll_until_clear(run, lambda: why if run.clock.now() < end else "", seconds)

@@ -1,0 +1,37 @@
+"""Find out which safeguards a cluster needs while its nodes are taken out of service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import ApiForbidden
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.checks import preflight
+from orchestrator.maintenance.checks.ask import first_results
+from orchestrator.maintenance.checks.model import check_names
+from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.rolling.safeguards import Safeguards
+
+
+def read_safeguards(
+    reader: ClusterReader, settings: RollSettings, nodes: Iterable[Node], *, max_unavailable: int = 1
+) -> Safeguards:
+    """Run the health checks once, and look for load balancers and attached volumes. Nothing is changed."""
+    results = first_results(reader, settings.enabled_checks)
+    checks, findings = preflight.required_checks(results), list(preflight.findings(results))
+    if max_unavailable > 1 and (storage := [check for check in checks if check.storage]):
+        text = f"up to {max_unavailable} nodes go down at once, and may hold all replicas of a volume"
+        remedy = f"unless the replicas ({check_names(storage)}) allow that, take down one node at a time"
+        findings.append(Finding("StorageAtRisk", Severity.WARNING, CLUSTER, text, remedy))
+    delay_s = settings.balancer_delay_s or 0.0
+    try:
+        if delay_s and not reader.load_balancers():
+            delay_s = 0.0
+    except ApiForbidden:
+        delay_s = 0.0
+        text = "nodes stay in load balancers, if there are any, because Services cannot be listed"
+        findings.append(Finding("LoadBalancersUnknown", Severity.WARNING, CLUSTER, text, "grant `list services`"))
+    detach = any(node.attached_volumes for node in nodes)
+    return Safeguards(checks, settings.timeout_s or None, delay_s, detach, tuple(findings))

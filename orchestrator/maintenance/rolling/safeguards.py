@@ -1,0 +1,52 @@
+"""What a run does between nodes besides its own work, as this cluster needs it. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from orchestrator.engine.plan import Plan
+from orchestrator.maintenance.checks.model import HealthCheck, check_names
+from orchestrator.maintenance.checks.preflight import STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers
+from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.rolling.volume_steps import VOLUMES_ATTACHED
+from orchestrator.text import elapsed
+
+#: The names for `--accept`.
+ACCEPTABLE = (STORAGE_DEGRADED, UNAVAILABLE, VOLUMES_ATTACHED)
+
+
+@dataclass(frozen=True, slots=True)
+class Safeguards:
+    """By default there are none, and a plan has no steps for them."""
+
+    checks: tuple[HealthCheck, ...] = ()
+    timeout_s: float | None = None  # for the checks; None for no limit
+    balancer_delay_s: float = 0.0  # 0 if nodes are not labeled
+    detach: bool = False  # the cluster attaches volumes to nodes
+    findings: tuple[Finding, ...] = ()
+
+    def findings_for(self, plan: Plan) -> tuple[Finding, ...]:
+        """Return the findings that concern a plan. They only block one that drains a node."""
+        if any(plan.steps_of(DrainParams)):
+            return self.findings
+        if not any(plan.steps_of(HealthGate.Params)):
+            return ()
+        return tuple(replace(finding, severity=Severity.WARNING, remedy="") for finding in self.findings)
+
+
+NO_SAFEGUARDS = Safeguards()
+
+
+def describe(plan: Plan) -> dict[str, str]:
+    """Return label -> text for the safeguards and the interruptions that a plan has, for its confirmation."""
+    lines = {}
+    if checks := next((step.params.custom for step in plan.steps_of(HealthGate.Params) if step.params.custom), ()):
+        lines["Health checks"] = f"{check_names(checks)} (before and after each node)"
+    if leave := next(plan.steps_of(LeaveBalancers.Params), None):
+        lines["Load balancers"] = f"{elapsed(leave.params.delay_s)} to remove or add each node"
+    if (drain := next(plan.steps_of(DrainParams), None)) and drain.params.interrupt:
+        lines["Interrupted"] = f"{', '.join(drain.params.interrupt)} (deleted despite the PDB)"
+    return lines

@@ -1,0 +1,92 @@
+"""The step that waits until a drained node's volumes are detached.
+
+A host that goes down with a network volume can hang in its shutdown (rook#1506), and the evicted pod cannot start
+elsewhere until the volume is detached.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from orchestrator.accepting import accept_flag
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import StepContext, Tools, Wait
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.errors import ApiForbidden, GoalNotReached
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.text import elapsed, names
+
+#: The name by which `--accept` lets a run continue with volumes that do not detach.
+VOLUMES_ATTACHED = "VolumesAttached"
+#: How long to wait for volumes that do not stop the run, and for all others.
+GRACE_S, DETACH_S = 120.0, 600.0
+
+
+class AwaitDetach(Wait):
+    """Wait for all volumes, except those of pods that stay, such as those of DaemonSets."""
+
+    name = "node.detach"
+    label = "wait for volumes to detach"
+
+    class Params(StepParams, frozen=True):
+        """Whether the user accepts volumes that do not detach."""
+
+        accepted: bool = False
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        attached: list[str] = []  # by their PVC, if it is known
+        #: They should detach. Not so if they may belong to pods that stay, or if no node can run the CSI controller.
+        expected: bool = False
+        waited_s: float = 0.0
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._since: dict[str, float] = {}  # step -> when this process first probed it
+
+    def describe(self, step: Step[Any]) -> str:
+        return "wait until volumes are detached"
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        now = self.clock.now()
+        waited_s = now - self._since.setdefault(step.id, now)
+        attached = reader.node(step.node).attached_volumes
+        if not attached:
+            return self.Facts(waited_s=waited_s)
+        try:
+            claims = {volume.attached_as: volume.claim or volume.name for volume in reader.volumes()}
+        except ApiForbidden:
+            claims = {}
+        staying = (pod for pod in reader.pods_on(step.node).pods if not pod.finished)
+        in_use = {f"{pod.namespace}/{claim}" for pod in staying for claim in pod.claims}
+        left = [volume for volume in attached if claims.get(volume) not in in_use]
+        expected = any(volume in claims for volume in left)
+        if expected and waited_s >= GRACE_S:
+            expected = any(map(_takes_workloads, reader.nodes()))
+        return self.Facts(attached=[claims.get(v, v) for v in left], expected=expected, waited_s=waited_s)
+
+    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+        if not facts.attached:
+            return Done("no volume is left to detach")
+        why = f"still attached: {names(facts.attached)}"
+        if facts.waited_s < GRACE_S or (facts.expected and not step.params.accepted):
+            return Needed(why)
+        return Done(f"continuing after {elapsed(GRACE_S)}; {why}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
+        """Wait here, because the error needs a hint of its own."""
+
+        def waits_for() -> str:
+            decision = self.decide(self.probe(writer, step), step, {})
+            return "" if isinstance(decision, Done) else decision.why
+
+        if why := poll_until_clear(run, waits_for, DETACH_S):
+            raise GoalNotReached(
+                f"{step.node}: its volumes did not detach within {elapsed(DETACH_S)}; {why}",
+                remedy="check the CSI driver's pods and the node's VolumeAttachments, then resume the run",
+                with_flags=(accept_flag(VOLUMES_ATTACHED),),
+            )
+
+
+def _takes_workloads(node: Node) -> bool:
+    return node.ready and not node.unschedulable and all(taint.effect == "PreferNoSchedule" for taint in node.taints)

@@ -1,0 +1,243 @@
+"""The steps of `node run`: copy the user's files to a host, and run the user's command there once."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
+from orchestrator.engine.actions import Converge, StepContext, Wait
+from orchestrator.engine.host import STATE, format_command
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
+from orchestrator.kube import versions
+from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.packages.steps import job_status, run_job
+from orchestrator.maintenance.rolling.steps import CLEAR
+from orchestrator.maintenance.system.host_command import LocalFile, has_version
+from orchestrator.shell import invocation, script
+from orchestrator.text import names, printable_line
+from orchestrator.transport.detached import Unit
+
+WORKING_DIRECTORY = define("working-directory", script(__file__, "working_directory.sh"), 120.0)
+SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh"), 30.0)
+RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
+#: Timeouts in seconds.
+SEND_S, _QUICK_S = 1800.0, 30.0
+#: How much of a failed command's output its error shows.
+_MOST_LINES, _MOST_CHARACTERS = 8, 200
+
+
+def file_sha256(path: Path) -> str:
+    """Return the checksum of a local file. Raise OSError."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def _directory(step: Step[Any]) -> str:
+    return f"{STATE}/{step.params.plan}/files"
+
+
+class SendCommand(Converge):
+    """Copy the files, and check that the host has the program, while all nodes are still in service."""
+
+    name = "command.send"
+    label = "copy files"
+
+    class Params(StepParams, frozen=True):
+        """The first word of the command, and its files."""
+
+        program: str
+        files: tuple[LocalFile, ...] = ()
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        missing: list[str] = []  # the names of the files that the host lacks
+        changed: list[str] = []  # the paths of those that are no longer as they were planned
+        has_program: bool = False
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), step.params.program))
+        present = parts.text("files").splitlines()
+        missing = [
+            file for file in step.params.files if f"{file.sha256}  {_directory(step)}/{file.name}" not in present
+        ]
+        is_sent = any(step.params.program == f"./{file.name}" for file in step.params.files)
+        return self.Facts(
+            missing=[file.name for file in missing],
+            changed=[file.path for file in missing if not _is_unchanged(file)],
+            has_program=is_sent or bool(parts.text("program")),
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.has_program:
+            return Blocked(
+                f"{step.node}: command not found: {step.params.program}",
+                "to copy a script from this machine, pass a relative path, such as ./script.sh\n"
+                "for pipes and other shell syntax, use --command 'TEXT'",
+            )
+        if facts.changed:
+            return Blocked(f"{names(facts.changed)} changed since the run started", "restore it, or start a new run")
+        return Needed(f"copy {names(facts.missing)}") if facts.missing else Done("the host has what the command needs")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        directory = _directory(step)
+        private = ["install", "-d", "-m", "700", f"{STATE}/{step.params.plan}", directory]
+        run_command(writer, step.node, private, timeout_s=_QUICK_S)
+        for file in (each for each in step.params.files if each.name in facts.missing):
+            run.guard()
+            host = writer.host(step.node)
+            host.send(Path(file.path), f"{directory}/{file.name}", mode=0o755, owner="root:root", timeout_s=SEND_S)
+
+
+def _is_unchanged(file: LocalFile) -> bool:
+    try:
+        return file_sha256(Path(file.path)) == file.sha256
+    except OSError:
+        return False
+
+
+class RunHostCommand(Converge):
+    """Run the command, and follow it across lost connections and resumes.
+
+    It only runs again if it failed, that was reported, and the user then resumed the run.
+    """
+
+    name = "command.run"
+    label = "run the command"
+
+    class Params(StepParams, frozen=True):
+        """The user's command."""
+
+        CONFIRMED = True
+
+        argv: tuple[str, ...]
+        run_timeout_s: float
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        state: str = "absent"  # as in `JobStatus`
+        succeeded: bool = False
+        going_down: bool = False  # the command has started or scheduled a reboot
+        away: str = ""  # why the host is unreachable
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            job = job_status(reader, step)
+            going_down = job.succeeded and "shutdown" in sections(reader.ask(step.node, SHUTDOWN))
+        except OtherMachine:
+            raise
+        except HostError as err:
+            return self.Facts(away=str(err))
+        return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.away and step.id not in previous:
+            return Blocked(facts.away, str(suggest.orchestrator("hosts check", step.node)))
+        if facts.away or facts.going_down:
+            return Needed(facts.away or "the command succeeded, and the host is about to reboot")
+        if facts.succeeded:
+            return Done("exited with code 0")
+        return Needed(format_command(step.params.argv), again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if facts.succeeded or facts.away:
+            return
+        if facts.state == "absent":
+            wait_for_quorum_without(writer, step, facts.state, run)
+        if step.node in step.params.control_planes:
+            run.emit("step.progress", api_down=True)
+        run.guard()
+        argv = invocation(
+            RUN_USER_COMMAND, directory=_directory(step), node=step.node, run=run.run, command=step.params.argv
+        )
+        try:
+            done = run_job(writer, step, argv, run, timeout_s=step.params.run_timeout_s, once=True)
+        except (CommandTimedOut, CommandVanished) as err:
+            err.remedy = _unknown_result_hint(step.node, Unit(step.params.plan, step.id).directory)
+            raise
+        if done.rc:
+            output = (done.stderr.strip() or done.stdout.strip()).decode(errors="replace").splitlines()
+            quoted = (f"  | {printable_line(line)[:_MOST_CHARACTERS]}" for line in output[-_MOST_LINES:])
+            raise CommandFailed(
+                "\n".join([f"{step.node}: the command exited with code {done.rc}", *quoted]),
+                remedy=f"fix the cause, then resume the run, which runs the command on {step.node} again\n"
+                "to change the command or its files, undo the run and start a new one",
+                rc=done.rc,
+            )
+
+
+def _unknown_result_hint(node: str, directory: str) -> str:
+    return (
+        f"it is not run again automatically. On {node}, read stdout and stderr in {directory}\n"
+        f"if it did its work: rm -f {directory}/timed_out; echo 0 > {directory}/rc\n"
+        f"to run it again: rm -r {directory}\n"
+        "then resume the run"
+    )
+
+
+class AwaitKubeletVersion(Wait):
+    """Wait until the node reports the version that the command installs."""
+
+    name = "kubelet.await"
+    label = "wait for the kubelet's version"
+
+    class Params(StepParams, frozen=True):
+        """The version, such as `v1.37.2+k3s1`."""
+
+        version: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        version: str = ""
+
+    def describe(self, step: Step[Any]) -> str:
+        return f"wait until the kubelet reports {step.params.version}"
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(version=reader.node(step.node).kubelet_version)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        wanted = versions.parse(step.params.version)
+        if wanted and has_version(facts.version, wanted):
+            return Done(f"the kubelet reports {facts.version}")
+        return Needed(f"{step.node} reports kubelet {facts.version}, not {step.params.version}")
+
+
+class RemoveCommandFiles(Converge):
+    """In an undo: refuse while the command is running, and remove its files, which may contain secrets."""
+
+    name = "command.remove"
+    label = "remove the command's files"
+
+    class Params(StepParams, frozen=True):
+        """The ID of the step that runs the command."""
+
+        step: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        running: bool = False
+        left: bool = False
+        away: str = ""  # why the host is unreachable
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            job = reader.job_status(step.node, JobId(step.params.plan, step.params.step))
+            parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), "true"))
+        except HostError as err:
+            return self.Facts(away=str(err))
+        return self.Facts(running=job.state == "running", left=job.state != "absent" or "files" in parts)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.running:
+            stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
+            return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")
+        if facts.away:
+            return Done(f"{STATE}/{step.params.plan} stays on the host: {facts.away}")
+        return Needed("files to remove") if facts.left else Done("no files are left")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        run_command(writer, step.node, invocation(CLEAR, directory=f"{STATE}/{step.params.plan}"), timeout_s=_QUICK_S)

@@ -1,0 +1,66 @@
+"""Requests to web servers from this machine. Proxies and credentials are configured as for curl."""
+
+from __future__ import annotations
+
+import base64
+import os
+from urllib.parse import unquote, urlsplit
+
+import urllib3
+
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube import proxies
+from orchestrator.kube.maintenance import server_time
+from orchestrator.kube.model import WebAnswer
+
+REMEDY = "check that this machine can reach the server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc are used"
+#: The limits of `read`.
+MOST_BYTES, TIMEOUT_S = 64 << 20, 15.0
+
+
+def read(url: str, now: float) -> WebAnswer:
+    """Send one GET request. Raise Refused unless it succeeds; a redirect usually leads to a login page."""
+    try:
+        with connections(url) as pool:
+            answer = pool.request(
+                "GET", url, headers=login(url), timeout=TIMEOUT_S, retries=False, redirect=False, preload_content=False
+            )
+            if answer.status != 200:
+                raise Refused(f"{url}: {answer.status} {answer.reason}", remedy=REMEDY)
+            body = answer.read(MOST_BYTES + 1)
+    except urllib3.exceptions.HTTPError as err:
+        raise Refused(f"cannot reach {url}: {err.__cause__ or err}", remedy=REMEDY) from err
+    if len(body) > MOST_BYTES:
+        raise Refused(f"the response of {url} is larger than {MOST_BYTES >> 20} MiB", remedy="check the URL")
+    return WebAnswer(body, server_time(answer.headers, now))
+
+
+def connections(url: str) -> urllib3.PoolManager:
+    """Return a pool that connects to the server, through the environment's proxy if it has one."""
+    proxy = proxies.of_environment(url, os.environ)
+    if not proxy:
+        return urllib3.PoolManager()
+    if proxy.startswith("socks"):
+        from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415  rare
+
+        return SOCKSProxyManager(proxy)
+    parts = urlsplit(proxy)
+    login = _basic(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
+    return urllib3.ProxyManager(proxies.shown(proxy), proxy_headers={"Proxy-Authorization": login} if login else {})
+
+
+def login(url: str) -> dict[str, str]:
+    """Return the header with the credentials that `~/.netrc` has for the server, as curl and apt do."""
+    import netrc  # noqa: PLC0415  rare
+
+    try:
+        found = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
+    except FileNotFoundError:
+        return {}
+    except (OSError, netrc.NetrcParseError):  # its message may have a password
+        raise BadUsage("cannot read ~/.netrc", remedy="check its syntax, and run: chmod 600 ~/.netrc") from None
+    return {"Authorization": _basic(found[0], found[2] or "")} if found else {}
+
+
+def _basic(user: str, password: str) -> str:
+    return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
