@@ -23,7 +23,7 @@ class _Named(Wire):
     name: str = ""
 
 
-class _Groups(Wire):
+class _GroupList(Wire):
     groups: list[_Named] | None = None
 
 
@@ -54,7 +54,7 @@ class KubeAddons(ApiReader):
     """An `ApiReader` that also reads add-ons. `cluster.protocols` documents the methods."""
 
     def api_groups(self) -> frozenset[str]:
-        listed = self.document("/apis", decoder(_Groups), accept="application/json")
+        listed = self.document("/apis", decoder(_GroupList), accept="application/json")
         return frozenset(group.name for group in listed.groups or ())
 
     def resource_types(self) -> tuple[discovery.ResourceType, ...]:

@@ -137,6 +137,16 @@ def test_failed_command_is_run_again(place):
     assert place.runs() == 2
 
 
+def test_command_that_runs_once_starts_again_only_after_its_failure_was_returned(place):
+    place.rc = 100
+    finish(place)  # as if its process had been killed before it saw the result
+    place.rc = 0
+
+    assert (finish(place, once=True).rc, place.runs()) == (100, 1)
+    assert (finish(place, once=True).rc, place.runs()) == (0, 2)
+    assert (finish(place, once=True).rc, place.runs()) == (0, 2)
+
+
 def test_two_concurrent_starts_share_one_run(place):
     seen = []
     threads = [threading.Thread(target=lambda: seen.append(finish(place).rc)) for _ in range(3)]

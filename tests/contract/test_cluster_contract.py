@@ -6,7 +6,17 @@ import pytest
 
 from orchestrator.errors import ApiConflict, ApiNotFound
 from orchestrator.kube.admission import RefusedBy
-from orchestrator.kube.model import CordonRecord, Deployment, MoveRecord, NodeCondition, Service, Taint, Webhook
+from orchestrator.kube.model import (
+    EXCLUDE_FROM_BALANCERS,
+    BalancerExclusion,
+    CordonRecord,
+    Deployment,
+    MoveRecord,
+    NodeCondition,
+    Service,
+    Taint,
+    Webhook,
+)
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from tests.contract.harness import first
@@ -111,6 +121,18 @@ def test_a_taint_is_added_and_removed_next_to_others(harness):
 
     assert [str(taint) for taint in both] == ["lab/kept=yes:NoSchedule", "lab/ours=second:NoSchedule"]
     assert [str(taint) for taint in harness.reader.node(name).taints] == ["lab/kept=yes:NoSchedule"]
+
+
+def test_exclusion_from_load_balancers_is_set_and_removed_with_its_record(harness):
+    name, exclusion = harness.node(), BalancerExclusion("reboot-1", 5.5)
+    before = harness.writer.node(name).labels
+
+    harness.writer.exclude_from_balancers(harness.writer.node(name), exclusion)
+    excluded = harness.writer.node(name)
+    harness.writer.exclude_from_balancers(excluded, None)
+
+    assert (excluded.labels, excluded.exclusion) == ({**before, EXCLUDE_FROM_BALANCERS: "true"}, exclusion)
+    assert (harness.writer.node(name).labels, harness.writer.node(name).exclusion) == (before, None)
 
 
 def test_conditions_are_set_next_to_others(harness):

@@ -62,6 +62,8 @@ class Api(ApiServer):
         for path in (*(f"/apis/{c}" for c in CONTROLLERS), *FORECAST):
             self.on("GET", path, ok(wire.listed()))
         self.on("GET", "/apis/apps/v1/namespaces/*", ok(wire.listed()))  # the controller of a pod, for its dry run
+        self.on("GET", "/apis", ok({"groups": []}))
+        self.on("GET", "/apis/batch/v1/cronjobs", ok(wire.listed()))
         self.on("GET", AUTOSCALER, said(404, "not found"))
         self.on("POST", REVIEWS, self._review)
         self.on("GET", f"{LEASES}/*", lambda _: ok(self.lease) if self.lease else said(404, "no lease"))

@@ -169,3 +169,22 @@ def facts(*objects, unread=()):
 def as_list(*objects):
     """The same as the text of a file."""
     return msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": flat(objects)}).decode()
+
+
+def custom_resource(group, kind):
+    """A CRD that accepts any content."""
+    plural = f"{kind.lower()}s"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {
+        "group": group,
+        "scope": "Namespaced",
+        "names": {"plural": plural, "kind": kind},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    metadata = {"name": f"{plural}.{group}"}
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": metadata,
+        "spec": spec,
+    }

@@ -44,25 +44,6 @@ def address_of(node):
     return next(each["address"] for each in node["status"]["addresses"] if each["type"] == "InternalIP")
 
 
-def custom_resource(group, kind):
-    """A CRD that accepts any content."""
-    plural = f"{kind.lower()}s"
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    spec = {
-        "group": group,
-        "scope": "Namespaced",
-        "names": {"plural": plural, "kind": kind},
-        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
-    }
-    metadata = {"name": f"{plural}.{group}"}
-    return {
-        "apiVersion": "apiextensions.k8s.io/v1",
-        "kind": "CustomResourceDefinition",
-        "metadata": metadata,
-        "spec": spec,
-    }
-
-
 class ReplicatedVolume:
     """Imitates Longhorn: each node has a replica, which is lost with a drain, and slowly rebuilt after the reboot."""
 

@@ -12,6 +12,7 @@ import pytest
 from lab import debianprograms, progress, ssh
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS
 from orchestrator.maintenance.checks.alerts import REFILL_S
+from tests.fakes.manifests import custom_resource
 from tests.lab import between_nodes as around
 from tests.lab.between_nodes import POSTGRES, UNPACKED, repeated
 from tests.lab.real import (
@@ -58,7 +59,7 @@ def exposed(place, name, port, kind):
 
 
 def until_ready(place, name):
-    until(f"{name} to be Ready", lambda: name in (pods := place.pods()) and ready(pods[name]), 120)
+    until(f"{name} to be Ready", lambda: any(map(ready, place.read("pods", "-l", f"app={name}")["items"])), 120)
 
 
 def is_cordoned(real, node):
@@ -76,14 +77,17 @@ def alertmanager(real, place):
         f" exec /usr/bin/prometheus-alertmanager {flags}"
     )
     spec = around.debian_pod(script, ALERTS_PORT, hostNetwork=True, terminationGracePeriodSeconds=1)
-    place.create(pod("alerts", spec, node=CONTROL_PLANE))
+    place.create(
+        controller("DaemonSet", "alerts", {**spec, "nodeName": CONTROL_PLANE, "tolerations": [{"operator": "Exists"}]})
+    )
     exposed(place, "alerts", ALERTS_PORT, "NodePort")
     until_ready(place, "alerts")
-    return f"{around.address_of(real.node(CONTROL_PLANE))}:{ALERTS_PORT}"
+    yield f"{around.address_of(real.node(CONTROL_PLANE))}:{ALERTS_PORT}"
+    place.kubectl("delete", "daemonset/alerts")
 
 
 def test_replicas_never_fall_below_two_unless_the_check_is_off(real, place, run):
-    real.kubectl("apply", "-f", "-", stdin=json.dumps(around.custom_resource("longhorn.io", "Volume")))
+    real.kubectl("apply", "-f", "-", stdin=json.dumps(custom_resource("longhorn.io", "Volume")))
     real.kubectl("wait", "--for=condition=Established", "crd/volumes.longhorn.io")
 
     def fewest_copies():

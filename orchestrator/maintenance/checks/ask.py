@@ -9,7 +9,7 @@ import msgspec
 
 from orchestrator.cluster.protocols import CheckSource
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import BadUsage, OrchestratorError
+from orchestrator.errors import OrchestratorError
 from orchestrator.kube.model import WebAnswer
 from orchestrator.maintenance.checks import alerts, objects
 from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
@@ -21,10 +21,7 @@ _MOST_CHARACTERS = 200
 
 
 def first_results(source: CheckSource, checks: Iterable[HealthCheck]) -> list[CheckResult]:
-    """Run the checks that apply to this cluster. Their results carry the checks with `path` filled in.
-
-    Raise BadUsage, with the check's line, if the cluster does not know its resource type.
-    """
+    """Run the checks that apply to this cluster. Their results carry the checks with `path` filled in."""
     groups, types = cache(source.api_groups), cache(source.resource_types)
     located, failed = [], []
     for check in checks:
@@ -40,8 +37,7 @@ def first_results(source: CheckSource, checks: Iterable[HealthCheck]) -> list[Ch
                 continue
             found = objects.find_type(kind, types())
         except ValueError as err:
-            remedy = "to list the resource types: kubectl api-resources"
-            raise BadUsage(f"{check.source}: health check {check.name}: {err}", remedy=remedy) from err
+            failed.append(CheckResult(check, error=str(err), mistaken=True))
         except OrchestratorError as err:
             failed.append(CheckResult(check, error=str(err)))
         else:

@@ -47,7 +47,7 @@ def _check_address(text: str) -> None:
         raise ValueError(f"`{text}` must be a URL such as https://alerts.example.com, or NAMESPACE/SERVICE:PORT")
 
 
-class Key(NamedTuple):
+class CheckKey(NamedTuple):
     """A key of a check."""
 
     field: str  # in `HealthCheck`
@@ -57,25 +57,35 @@ class Key(NamedTuple):
     check: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value
 
 
-KEYS: Mapping[str, Key] = {
-    "name": Key("name", "text", "", "The name in messages.", _matching(r"\w[\w .-]{0,62}", "a short name")),
-    "objects": Key(
-        "objects", "text", "objects", "TYPE or TYPE/NAME, as for kubectl.",
+KEYS: Mapping[str, CheckKey] = {
+    "name": CheckKey(
+        "name", "text", "", "A name for messages.", _matching(r"\w[\w .-]{0,62}", "a short name"),
+    ),
+    "objects": CheckKey(
+        "objects", "text", "objects", "TYPE or TYPE/NAME.",
         _matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
     ),
-    "namespace": Key("namespace", "text", "objects", "Default: all.", _matching(r"[a-z0-9-]+", "one namespace")),
-    "selector": Key("selector", "text", "objects", "A label selector.", lambda text: parse_selector("selector", text)),
-    "for": Key("wait_for", "list", "objects", "As for kubectl wait --for. All must hold.", _check_requirement),
-    "unless": Key("unless", "list", "objects", "Ignore objects for which all of these hold.", wait_for.parse),
-    "reasons": Key("reasons", "text", "objects", "A JSONPath to the reasons why an object fails.", jsonpath.parse),
-    "updated": Key("updated", "text", "objects", "A JSONPath to the time of the last status.", jsonpath.parse),
-    "optional": Key("optional", "boolean", "objects", "Pass if the cluster has no such type or objects."),
-    "alertmanager": Key("alertmanager", "text", "alertmanager", "A URL, or NAMESPACE/SERVICE:PORT.", _check_address),
-    "matchers": Key("matchers", "list", "alertmanager", "Only count alerts with these labels.", alerts.parse_matcher),
-    "command": Key("command", "text", "command", "A shell command: it exits with 0 if healthy, and 1 if not."),
-    "stable-for": Key("stable_for_s", "duration", "", "How long it must pass after a node is back."),
-    "storage": Key("storage", "boolean", "", "Refuse to start if it already fails."),
-    "enabled": Key("enabled", "boolean", "", "With false, turn off the check of this name."),
+    "namespace": CheckKey("namespace", "text", "objects", "Default: all.", _matching(r"[a-z0-9-]+", "one namespace")),
+    "selector": CheckKey(
+        "selector", "text", "objects", "A label selector.", lambda text: parse_selector("selector", text),
+    ),
+    "for": CheckKey("wait_for", "list", "objects", "A condition or a JSONPath. All must hold.", _check_requirement),
+    "unless": CheckKey("unless", "list", "objects", "Ignore objects for which all of these hold.", wait_for.parse),
+    "reasons": CheckKey("reasons", "text", "objects", "A JSONPath to the reasons why an object fails.", jsonpath.parse),
+    "updated": CheckKey(
+        "updated", "text", "objects", "A JSONPath to the time of the last status.", jsonpath.parse,
+    ),
+    "optional": CheckKey("optional", "boolean", "objects", "Pass if the cluster has no such type or objects."),
+    "alertmanager": CheckKey(
+        "alertmanager", "text", "alertmanager", "A URL, or NAMESPACE/SERVICE:PORT.", _check_address,
+    ),
+    "matchers": CheckKey(
+        "matchers", "list", "alertmanager", "Only count alerts with these labels.", alerts.parse_matcher,
+    ),
+    "command": CheckKey("command", "text", "command", "A shell command: it exits with 0 if healthy, and 1 if not."),
+    "stable-for": CheckKey("stable_for_s", "duration", "", "How long it must pass after a node is back."),
+    "storage": CheckKey("storage", "boolean", "", "Refuse to start if it already fails."),
+    "enabled": CheckKey("enabled", "boolean", "", "With false, turn off the check of this name."),
 }  # fmt: skip
 
 
@@ -107,7 +117,7 @@ class CheckReader:
                 found[check.name] = check
         return tuple(found.values())
 
-    def value(self, name: str, key: Key, node: yaml.Node) -> Any:
+    def value(self, name: str, key: CheckKey, node: yaml.Node) -> Any:
         """Read the value of a key; None after a mistake."""
         is_list = key.type == "list" and isinstance(node, yaml.SequenceNode)
         values = []
@@ -145,7 +155,7 @@ class CheckReader:
         directory = str(self.path.absolute().parent) if "command" in given else ""
         return HealthCheck(**fields, source=f"{self.path}:{node.start_mark.line + 1}", directory=directory)
 
-    def _scalar(self, name: str, key: Key, node: yaml.Node) -> str | bool | float:
+    def _scalar(self, name: str, key: CheckKey, node: yaml.Node) -> str | bool | float:
         if not isinstance(node, yaml.ScalarNode):
             is_braces = isinstance(node, yaml.MappingNode) and node.flow_style
             raise ValueError("put the value in quotes" if is_braces else "expected a single value")  # noqa: TRY004

@@ -48,6 +48,7 @@ class CheckResult:
     check: HealthCheck
     problems: Mapping[str, str] = field(default_factory=dict)  # subject, such as an object or an alert -> its problem
     error: str = ""  # why there is no result
+    mistaken: bool = False  # the error is a mistake in the check
     versions: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
     incomplete: str = ""  # why problems may still be missing
 

@@ -11,7 +11,7 @@ import msgspec
 import yaml
 
 from orchestrator.maintenance.checks import file
-from orchestrator.maintenance.checks.file import CheckReader, Key, as_written
+from orchestrator.maintenance.checks.file import CheckKey, CheckReader, as_written
 from orchestrator.maintenance.checks.model import HealthCheck
 from orchestrator.yaml_file import Mistake, compose
 
@@ -20,8 +20,10 @@ BUILTIN = Path(__file__).with_name("builtin.yaml")
 FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
 CHECKS = "health-checks"
 _DURATIONS = {
-    "health-timeout": Key("timeout_s", "duration", "", "How long to wait for the health checks; 0 means no limit."),
-    "load-balancer-delay": Key(
+    "health-timeout": CheckKey(
+        "timeout_s", "duration", "", "How long to wait for the health checks; 0 means no limit."
+    ),
+    "load-balancer-delay": CheckKey(
         "balancer_delay_s", "duration", "", "How long load balancers need to remove or add a node; 0 sets no label."
     ),
 }

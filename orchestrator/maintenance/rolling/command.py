@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import ApiForbidden
+from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.checks import preflight
 from orchestrator.maintenance.checks.ask import first_results
@@ -18,8 +19,15 @@ from orchestrator.maintenance.rolling.safeguards import Safeguards
 def read_safeguards(
     reader: ClusterReader, settings: RollSettings, nodes: Iterable[Node], *, max_unavailable: int = 1
 ) -> Safeguards:
-    """Run the health checks once, and look for load balancers and attached volumes. Nothing is changed."""
+    """Run the health checks once, and look for load balancers and attached volumes. Nothing is changed.
+
+    Raise BadUsage, with the check's line, if the cluster does not know its resource type.
+    """
     results = first_results(reader, settings.enabled_checks)
+    if mistakes := [f"{each.check.source}: {each.error}" for each in results if each.mistaken]:
+        remedy = "if only some of your clusters have it, add `optional: true`"
+        remedy += f"\nto list the types: {suggest.kubectl('api-resources')}"
+        raise BadUsage("\n".join(mistakes), remedy=remedy)
     checks, findings = preflight.required_checks(results), list(preflight.findings(results))
     if max_unavailable > 1 and (storage := [check for check in checks if check.storage]):
         text = f"up to {max_unavailable} nodes go down at once, and may hold all replicas of a volume"

@@ -20,7 +20,7 @@ from orchestrator.maintenance.packages.steps import job_status, run_job
 from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.maintenance.system.host_command import LocalFile, has_version
 from orchestrator.shell import invocation, script
-from orchestrator.text import names, printable_line
+from orchestrator.text import names, printable_line, without_passwords
 from orchestrator.transport.detached import Unit
 
 WORKING_DIRECTORY = define("working-directory", script(__file__, "working_directory.sh"), 120.0)
@@ -141,7 +141,7 @@ class RunHostCommand(Converge):
             return Needed(facts.away or "the command succeeded, and the host is about to reboot")
         if facts.succeeded:
             return Done("exited with code 0")
-        return Needed(format_command(step.params.argv), again=True)
+        return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.succeeded or facts.away:
@@ -172,8 +172,8 @@ class RunHostCommand(Converge):
 
 def _unknown_result_hint(node: str, directory: str) -> str:
     return (
-        f"it is not run again automatically. On {node}, read stdout and stderr in {directory}\n"
-        f"if it did its work: rm -f {directory}/timed_out; echo 0 > {directory}/rc\n"
+        f"it is not run again automatically; read stdout and stderr in that directory on {node}\n"
+        f"if it did its work: cd {directory} && rm -f timed_out && echo 0 > rc\n"
         f"to run it again: rm -r {directory}\n"
         "then resume the run"
     )

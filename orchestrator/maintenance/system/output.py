@@ -133,7 +133,7 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float) -> str:
 
 
 def _command_lines(command: HostCommand) -> list[str]:
-    lines = wrapped(f"Command, as root: {without_passwords(format_command(command.argv, 300))}", 2)
+    lines = wrapped(f"Command, as root: {format_command([*map(without_passwords, command.argv)], 300)}", 2)
     if command.files:
         lines += wrapped(f"Copied from this machine: {names([file.name for file in command.files])}", 2)
     return [*lines, "What the command does cannot be undone."]

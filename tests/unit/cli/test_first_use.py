@@ -135,7 +135,7 @@ def test_the_examples_in_the_written_file_are_valid_and_cover_every_setting(cli,
 
     path.write_text(re.sub(r"^#(?!#)", "", path.read_text(), flags=re.MULTILINE))
 
-    assert set(settings(path)) == set(VARIABLES.values())
+    assert set(settings(path)) == {*VARIABLES.values(), "health-checks"}
 
 
 def test_all_mistakes_are_reported_in_line_order(cli, tmp_path):

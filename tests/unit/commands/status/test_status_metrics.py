@@ -49,6 +49,8 @@ def test_the_file_has_times_nodes_and_the_number_of_findings():
         'findings{context="prod",kind="pods_missing"}': 0,
         'findings{context="prod",kind="pod_not_ready"}': 2,
         'findings{context="prod",kind="pod_left_behind"}': 0,
+        'findings{context="prod",kind="node_left_excluded"}': 0,
+        'findings{context="prod",kind="health_check_failing"}': 0,
         'node_ready{context="prod",node="n1"}': 1,
         'node_ready{context="prod",node="n2"}': 0,
         'node_reboot_required{context="prod",node="n1"}': 1,

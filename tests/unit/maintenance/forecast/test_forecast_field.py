@@ -49,8 +49,8 @@ def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
     assert not found.stops
 
 
-@pytest.mark.parametrize(("replicas", "warned"), [([], True), (["n2"], False)])
-def test_the_only_pod_of_an_operators_database_is_said_to_have_no_successor(replicas, warned):
+@pytest.mark.parametrize(("replicas", "verdict"), [([], Verdict.NEVER), (["n2"], Verdict.WAITS)])
+def test_the_only_instance_of_an_operators_database_blocks_the_drain(replicas, verdict):
     # Source: cloudnative-pg/cloudnative-pg#2570
     cluster = m.owned_by("Cluster", "main", "postgresql.cnpg.io/v1")
     primary = m.pod("main-1", "n1", owner=cluster, labels={"app": "primary"}, claim="main-1")
@@ -58,8 +58,18 @@ def test_the_only_pod_of_an_operators_database_is_said_to_have_no_successor(repl
 
     found = drain(NODES, primary, others, m.volume("main-1"), budget("primary", 1, of=1, owner=cluster))["main"]
 
+    assert (found.fate.verdict, found.stops) == (verdict, not replicas)
+    assert (f"--interrupt {found.name}" in found.fate.remedy) == (not replicas)
+
+
+def test_a_single_kafka_broker_only_delays_the_drain():
+    """Strimzi's Drain Cleaner restarts it."""
+    owner = m.owned_by("StrimziPodSet", "main", "core.strimzi.io/v1beta2")
+    broker = m.pod("main-0", "n1", owner=owner, labels={"app": "kafka"}, claim="main-0")
+
+    found = drain(NODES, broker, m.volume("main-0"), budget("kafka", 1, of=1, owner=owner))["main"]
+
     assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
-    assert ("no other pod can take over" in found.fate.why, "second instance" in found.fate.remedy) == (warned, warned)
 
 
 @pytest.mark.parametrize(
