@@ -70,9 +70,9 @@ class Tools:
     quiet: bool = False  # the steps of a playbook print nothing on success
     _shared: dict[type, Any] = field(default_factory=dict)
 
-    def shared(self, kind: type[T]) -> T:
+    def shared(self, kind: type[T], *arguments: object) -> T:
         """Return the one instance of a class that several actions use, such as a cache."""
-        instance: T = self._shared.setdefault(kind, kind())
+        instance: T = self._shared.setdefault(kind, kind(*arguments))
         return instance
 
 

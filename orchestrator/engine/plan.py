@@ -45,10 +45,13 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     RESULT: ClassVar[str] = ""
     #: If there is nothing to do, the reason is the result for the node.
     EXPLAINS: ClassVar[bool] = False
+    #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
+    PREPARES: ClassVar[bool] = False
 
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
     of_run: str = ""  # the run that this plan undoes
     takes_out: bool = False  # from this step to the end of its lane, the node is out of service
+    precondition: bool = False  # a resumed run repeats the step, unless the work on its node has begun
     turns_back: bool = False  # the step reverts etcd to an earlier state, including the run's Lease
     without_api: bool = False  # the API server is down before the run starts
     lock: str = ""  # the node whose disk has the run's lock, if several runs have to use the same one

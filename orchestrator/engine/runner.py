@@ -298,11 +298,13 @@ class _Run:
         # Finished steps are not checked again, or a node that is back in service would be drained twice. Exception: if
         # the first step after a resume is blocked, somebody undid an earlier step, and the lane starts again.
         todo = [step for step in lane.steps if step.id not in self.journal.done]
+        if todo and not self._has_begun(lane):
+            todo = [step for step in lane.steps if step in todo or step.params.precondition]
         may_repeat = self.resumed
         while todo and not self.stop.soft and self._may_continue(lane):
             step = todo.pop(0)
             try:
-                if not self._out_of_service(lane) and (why := self.closed(lane)):
+                if not self._has_begun(lane) and (why := self.closed(lane)):
                     raise Paused(why, remedy=self._resume_hint("resume the run when the window is open"))
                 if blocked := self._run_step(step):
                     todo = self._steps_to_repeat(lane, step, blocked) if may_repeat else []
@@ -326,12 +328,21 @@ class _Run:
     def _out_of_service(self, lane: Lane) -> bool:
         return any(step.params.takes_out and step.id in self.journal.previous for step in lane.steps)
 
+    def _is_prepared(self, lane: Lane) -> bool:
+        return any(step.params.PREPARES and step.id in self.journal.previous for step in lane.steps)
+
+    def _has_begun(self, lane: Lane) -> bool:
+        """Return whether the lane has done something that should not stay as it is until the next window."""
+        return self._out_of_service(lane) or self._is_prepared(lane)
+
     def _steps_to_repeat(self, lane: Lane, step: Step[Any], blocked: Blocked) -> list[Step[Any]]:
         """Return the lane's steps, after the step of an earlier wave that can unblock `step`; [] if nothing can."""
         earlier = [
             s for s in self.plan.steps() if s.id == blocked.until and s not in lane.steps and s.id in self.journal.done
         ]
-        return [*earlier, *lane.steps] if earlier or lane.steps[0] is not step else []
+        # A hook may itself break a precondition: Ceph warns about `noout`.
+        again = [each for each in lane.steps if not (each.params.precondition and self._is_prepared(lane))]
+        return [*earlier, *again] if earlier or lane.steps[0] is not step else []
 
     def _add_failure(self, failure: _Failure) -> None:
         self.failures.append(failure)

@@ -73,6 +73,8 @@ class RunHook(RunOnce):
     class Params(StepParams, frozen=True):
         """A command that the user gave."""
 
+        PREPARES = True
+
         argv: tuple[str, ...]
         run_timeout_s: float
         on_node: bool  # run the command on the node, as root, instead of on this machine

@@ -93,6 +93,7 @@ def test_released_commands_still_accept_their_arguments():
             now = options[before["names"][0]]
             assert set(before.pop("names")) <= set(now["names"]), path
             assert isinstance(before["takes"], str) or set(before.pop("takes")) <= set(now["takes"]), path
+            before["variable"] = before["variable"] or now["variable"]  # a flag may gain one
             assert before.items() <= now.items(), path
         for before, now in zip(then["arguments"], arguments, strict=False):
             assert (before["takes"], before["required"] or not now.required) == (now.nargs, True), path
@@ -111,7 +112,7 @@ def test_every_flag_of_the_later_releases_still_works(commit):
                 option = options[name]
                 assert (bool(getattr(option, "multiple", None)), option.envvar) == (
                     flag.get("repeatable", False),
-                    flag.get("env"),
+                    flag.get("env") or option.envvar,
                 ), f"{path} {name}"
 
 

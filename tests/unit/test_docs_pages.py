@@ -119,6 +119,7 @@ def test_documented_variables_match_the_flags():
     others = {"ORCHESTRATOR_ON_END", "ORCHESTRATOR_MOVE_FIRST", "ORCHESTRATOR_MOVE_FIRST_OF"}  # not of `etcd`
     others |= {"ORCHESTRATOR_WAIT_FOR_JOBS", "ORCHESTRATOR_EVICT_LAST", "ORCHESTRATOR_EVICTION_REQUESTS"}
     others |= {"ORCHESTRATOR_SERVICE_HOSTS", "ORCHESTRATOR_SERVICE_UNITS"}  # without flags
+    others |= {"ORCHESTRATOR_BEFORE_NODE", "ORCHESTRATOR_AFTER_NODE", "ORCHESTRATOR_HOOKS_ON_NODE"}
     assert {str(parameter.envvar) for parameter in options().values()} == named - others
 
 

@@ -62,6 +62,26 @@ class CheckResult:
         return names(list(dict.fromkeys(new)), MOST_PROBLEMS)
 
 
+class OldProblems(msgspec.Struct, frozen=True):
+    """What has become of the problems from before the run. The keys are `CHECK: SUBJECT`."""
+
+    remaining: dict[str, str] = {}  # key -> the problem now
+    resolved: tuple[str, ...] = ()
+
+
+def old_problems(results: Iterable[CheckResult]) -> OldProblems:
+    """Sort the problems from before the run by whether they are still there."""
+    remaining, resolved = {}, []
+    for result in (each for each in results if not each.error and not each.incomplete):
+        name = result.check.name
+        for subject in result.check.known:
+            if subject in result.problems:
+                remaining[f"{name}: {subject}"] = f"{name}: {result.problems[subject]}"
+            else:
+                resolved.append(f"{name}: {subject}")
+    return OldProblems(remaining, tuple(resolved))
+
+
 def check_names(checks: Iterable[HealthCheck]) -> str:
     """Return the names of the checks, for a message."""
     return ", ".join(check.name for check in checks)

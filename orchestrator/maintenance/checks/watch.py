@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from orchestrator.cluster.protocols import CheckSource
 from orchestrator.engine.clock import Clock
 from orchestrator.maintenance.checks.ask import ask_all
-from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
+from orchestrator.maintenance.checks.model import CheckResult, HealthCheck, OldProblems, old_problems
 from orchestrator.text import elapsed, names
 
 #: A check that does not pass is run again after this long, at the earliest.
@@ -22,6 +22,7 @@ class _Wait:
 
     asked_at: float = -math.inf
     problems: list[str] = field(default_factory=list)
+    old: OldProblems = field(default_factory=OldProblems)
     first_versions: dict[str, Mapping[str, str]] = field(default_factory=dict)
     passing_since: dict[str, float] = field(default_factory=dict)
 
@@ -41,10 +42,14 @@ class CheckWatch:
         wait = self._waits.setdefault(step, _Wait())
         if not wait.problems or self._clock.now() - wait.asked_at >= PAUSE_S:
             results = ask_all(source, checks)
-            wait.asked_at = self._clock.now()
+            wait.asked_at, wait.old = self._clock.now(), old_problems(results)
             found = ((each.check.name, self._problem(wait, each, disrupted=disrupted)) for each in results)
             wait.problems = [f"{name}: {problem}" for name, problem in found if problem]
         return wait.problems
+
+    def old_problems(self, step: str) -> OldProblems:
+        """Return what the step last saw of the problems from before the run."""
+        return self._waits[step].old if step in self._waits else OldProblems()
 
     def _problem(self, wait: _Wait, result: CheckResult, *, disrupted: bool) -> str:
         check, outdated = result.check, []

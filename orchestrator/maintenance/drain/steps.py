@@ -32,7 +32,7 @@ from orchestrator.maintenance.eviction.filters import (
     PodAction,
 )
 from orchestrator.maintenance.eviction.handling import EVICTION
-from orchestrator.maintenance.eviction.interrupts import is_interrupted, workload_name
+from orchestrator.maintenance.eviction.interrupts import is_interrupted, serves_volumes, workload_name
 from orchestrator.maintenance.eviction.judging import JudgedPods, judge_pods
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.eviction.placement import ignores_cordon
@@ -195,26 +195,38 @@ class Drain(Converge):
             run.emit("drain.degraded", level="warning", what=what, why=why)
         reports = step.params.node_conditions
         with self._conditions.around_drain(writer, step.node, run) if reports else nullcontext():
-            for turn, selector in enumerate(("", *step.params.evict_last)):
-                judged = judge_pods(writer, step.node, step.params, run.clock.wall())
-                going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
-                back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
-                evicted = (p for p in going if p.uid not in back and not is_interrupted(p, step.params.interrupt))
-                pods, *later = groups(evicted, step.params.evict_last)[turn:]
-                if not pods:
-                    continue
-                if selector:
-                    run.emit("drain.group", selector=selector, pods=len(pods))
-                try:
-                    self._evict(writer, step, run, replace(judged, by_requests=facts.requests is not None), pods)
-                except (GoalNotReached, Refused) as err:
-                    if spared := [pod.key for group in later for pod in group]:
-                        err.add_note(f"not evicted yet because of --evict-last: {names(spared)}")
-                    raise
             if step.params.interrupt:
+                self._evict_groups(writer, step, run, facts, spared=serves_volumes)
                 self._interrupt(writer, step, run, facts)
+            self._evict_groups(writer, step, run, facts)
             if facts.requests is not None:
                 withdraw(writer, step.node, run)
+
+    def _evict_groups(
+        self,
+        writer: KubeWriter,
+        step: Step[DrainParams],
+        run: StepContext,
+        facts: Facts,
+        spared: Callable[[Pod], bool] = lambda _: False,
+    ) -> None:
+        """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
+        for turn, selector in enumerate(("", *step.params.evict_last)):
+            judged = judge_pods(writer, step.node, step.params, run.clock.wall())
+            going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
+            back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
+            evicted = (p for p in going if p.uid not in back and not is_interrupted(p, step.params.interrupt))
+            pods, *later = groups((pod for pod in evicted if not spared(pod)), step.params.evict_last)[turn:]
+            if not pods:
+                continue
+            if selector:
+                run.emit("drain.group", selector=selector, pods=len(pods))
+            try:
+                self._evict(writer, step, run, replace(judged, by_requests=facts.requests is not None), pods)
+            except (GoalNotReached, Refused) as err:
+                if waiting := [pod.key for group in later for pod in group]:
+                    err.add_note(f"not evicted yet because of --evict-last: {names(waiting)}")
+                raise
 
     def _interrupt(self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts) -> None:
         """Delete the pods of `--interrupt`, now that all others are gone. Each gets its own grace period."""
@@ -224,6 +236,9 @@ class Drain(Converge):
         pods = tuple(pod for pod in going if pod.uid not in back)
         if not pods:
             return
+        if refused := interruption.refusals(writer, pods, judged.budgets):
+            blocked = _refusal(step.node, refused, self.Facts())
+            raise Refused(blocked.why, remedy=blocked.remedy)
         run.emit("drain.interrupting", workloads=sorted(set(map(workload_name, pods))))
         deleting = msgspec.structs.replace(step.params, disable_eviction=True, grace_period_s=None)
         with self.tools.make_workers(step.params.parallel) as workers:

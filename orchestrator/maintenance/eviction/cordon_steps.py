@@ -185,3 +185,11 @@ class RestoreCordonState(_UncordonStep):
         if facts.owner not in (None, step.params.owner):
             return Done(f"left as it is: it is now {describe_cordon(facts)}")
         return Needed(_SCHEDULABLE)
+
+
+def uncordoned_meanwhile(step: Step[Any], previous: Previous, *, schedulable: bool) -> Blocked | None:
+    """Block disruptive work on a node that the run has cordoned, if somebody has put it back into service since."""
+    lane, _, _ = step.id.rpartition("/")
+    if schedulable and f"{lane}/{Cordon.name}" in previous:
+        return Blocked(f"{step.node} is no longer cordoned", "resume the run to cordon and drain the node again")
+    return None

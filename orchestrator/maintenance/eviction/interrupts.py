@@ -32,9 +32,17 @@ def is_interrupted(pod: Pod, workloads: Collection[str]) -> bool:
     return bool(workloads) and pod.controller is not None and workload_name(pod) in workloads
 
 
+def serves_volumes(pod: Pod) -> bool:
+    """Return whether the pod cannot be evicted while a volume is attached to its node."""
+    # Source: Longhorn, "Node Maintenance and Kubernetes Upgrade Guide": an instance manager has a PDB until its engines
+    # have stopped.
+    return pod.controller is not None and pod.controller.kind == "InstanceManager"
+
+
 def shared_budget(pod: Pod, budgets: Iterable[Budget], pods: Collection[Pod]) -> Budget | None:
     """Return a PDB of the pod that also protects other workloads, which a deletion would bypass."""
     for budget in (each for each in budgets if each.covers(pod)):
-        if any(budget.covers(other) and other.ready and application(other) != application(pod) for other in pods):
+        covered = (other for other in pods if budget.covers(other) and not other.finished)
+        if any(application(other) != application(pod) for other in covered):
             return budget
     return None

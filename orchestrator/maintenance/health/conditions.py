@@ -106,7 +106,7 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
             comparison=Comparison(lambda reader, scope: read_kubelet(reader, scope.node), _kubelet)
         ),
         "pods": HealthCondition(comparison=Comparison(partial(_read_pods, connections), _unreachable_pods)),
-        CUSTOM: HealthCondition(partial(_custom_checks_pass, CheckWatch(tools.clock))),
+        CUSTOM: HealthCondition(partial(_custom_checks_pass, tools.shared(CheckWatch, tools.clock))),
     }
 
 

@@ -21,7 +21,8 @@ from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
-from orchestrator.maintenance.checks.model import HealthCheck, check_names
+from orchestrator.maintenance.checks.model import HealthCheck, OldProblems, check_names
+from orchestrator.maintenance.checks.watch import CheckWatch
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
     recovery_commands,
@@ -147,10 +148,12 @@ class HealthGate(Wait):
         observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
         well_s: float = 0.0  # for how long nothing was wrong
         waited_s: float = 0.0
+        old_problems: OldProblems = msgspec.field(default_factory=OldProblems)
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._conditions = conditions(self.tools)
+        self._watch = self.tools.shared(CheckWatch, self.clock)
         self._healthy_since: dict[str, float] = {}
         self._waiting_since: dict[str, float] = {}
         self._mutex = threading.Lock()
@@ -191,7 +194,8 @@ class HealthGate(Wait):
                 self._healthy_since.pop(step.id, None)
             well_s = now - self._healthy_since.get(step.id, now)
             waited_s = now - self._waiting_since.get(step.id, now)
-        return self.Facts(wrong=problems, observed=observed, well_s=well_s, waited_s=waited_s)
+        old = self._watch.old_problems(step.id)
+        return self.Facts(wrong=problems, observed=observed, well_s=well_s, waited_s=waited_s, old_problems=old)
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
@@ -204,6 +208,11 @@ class HealthGate(Wait):
             if condition.comparison and name in facts.observed:
                 problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
         known = sorted({owner for owner, _ in facts.observed.get("daemons", ()) if owner in baseline.unready})
+        if remaining := facts.old_problems.remaining:
+            # A problem from before the run counts again once an earlier step has seen it resolved.
+            resolved = {key for each in previous.values() for key in each.get("old_problems", {}).get("resolved", ())}
+            problems += [text for key, text in remaining.items() if key in resolved]
+            known += list(remaining.values())[:MOST_PROBLEMS]
         if problems:
             return Needed("; ".join(problems[:MOST_PROBLEMS]), again=lasts_s > 0)
         if facts.well_s < lasts_s:

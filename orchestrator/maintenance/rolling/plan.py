@@ -96,7 +96,10 @@ class MaintenanceSteps:
 
     def begin_node(self, node: str) -> list[Step[Any]]:
         """Wait for the user's health checks, then run the hook, which may make them fail: Ceph warns about `noout`."""
-        return [*self.custom_checks(node, "checks-before"), *self.options.hooks.before_steps(self.build, node)]
+        return [
+            *self.custom_checks(node, "checks-before", precondition=True),
+            *self.options.hooks.before_steps(self.build, node),
+        ]
 
     def end_node(self, node: str, *settling: Step[Any], disrupted: bool = True) -> list[Step[Any]]:
         """Run the hook, which pods may need in order to become Ready. Then wait until the next node may start."""
@@ -107,12 +110,14 @@ class MaintenanceSteps:
             *self.custom_checks(node, "checks-after", disrupted=disrupted),
         ]
 
-    def custom_checks(self, node: str, name: str, *, disrupted: bool = False) -> list[Step[Any]]:
+    def custom_checks(
+        self, node: str, name: str, *, disrupted: bool = False, precondition: bool = False
+    ) -> list[Step[Any]]:
         """Wait for the user's health checks and those for storage, if there are any."""
         safeguards = self.options.safeguards
         if not safeguards.checks:
             return []
-        gate = self.gate(node, name, CUSTOM, custom=safeguards.checks, disrupted=disrupted)
+        gate = self.gate(node, name, CUSTOM, custom=safeguards.checks, disrupted=disrupted, precondition=precondition)
         return [replace(gate, timeout_s=safeguards.timeout_s)]
 
     def gate(

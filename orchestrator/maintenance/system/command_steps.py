@@ -16,6 +16,7 @@ from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, 
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
 from orchestrator.kube import versions
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.eviction.cordon_steps import uncordoned_meanwhile
 from orchestrator.maintenance.packages.steps import job_status, run_job
 from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.maintenance.system.host_command import LocalFile, has_version
@@ -123,6 +124,7 @@ class RunHostCommand(Converge):
         succeeded: bool = False
         going_down: bool = False  # the command has started or scheduled a reboot
         away: str = ""  # why the host is unreachable
+        schedulable: bool = False  # only read while the command has not started
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
@@ -132,7 +134,8 @@ class RunHostCommand(Converge):
             raise
         except HostError as err:
             return self.Facts(away=str(err))
-        return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down)
+        schedulable = job.state == "absent" and not reader.node(step.node).unschedulable
+        return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down, schedulable=schedulable)
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         if facts.away and step.id not in previous:
@@ -141,6 +144,8 @@ class RunHostCommand(Converge):
             return Needed(facts.away or "the command succeeded, and the host is about to reboot")
         if facts.succeeded:
             return Done("exited with code 0")
+        if blocked := uncordoned_meanwhile(step, previous, schedulable=facts.schedulable):
+            return blocked
         return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

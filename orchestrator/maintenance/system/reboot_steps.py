@@ -7,6 +7,8 @@ import math
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts.queries import REBOOT
@@ -27,6 +29,7 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.eviction.cordon_steps import uncordoned_meanwhile
 from orchestrator.maintenance.health.leases import LeaseAge, node_problem
 from orchestrator.maintenance.health.steps import MOST_PROBLEMS
 from orchestrator.maintenance.poll import poll_until_clear
@@ -94,6 +97,7 @@ class Reboot(Converge):
         away: str = ""  # why the host is unreachable
         problem: str = ""  # why the node is not Ready since this boot
         pods: dict[str, list[str]] = {}  # pod -> the IDs of its containers
+        schedulable: bool = False
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -115,30 +119,34 @@ class Reboot(Converge):
         self._seen[step.node] = self.clock.wall()
         units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
         boot = parts.text("boot")
-        problem, pods = ("", {}) if step.params.bare else self._ask_api(reader, step, boot)
-        return self.Facts(boot=boot, units=units, away="", problem=problem, pods=pods)
+        facts = self.Facts(boot=boot, units=units)
+        return facts if step.params.bare else self._with_api_facts(reader, step, facts)
 
-    def _ask_api(self, reader: ClusterReader, step: Step[Any], boot: str) -> tuple[str, dict[str, list[str]]]:
-        """Return why the API server does not see the node Ready in this boot, or "", and pod -> running containers."""
+    def _with_api_facts(self, reader: ClusterReader, step: Step[Any], facts: Facts) -> Facts:
+        """Add why the API server does not see the node Ready in this boot, its running containers, and its cordon."""
         try:
             pods = {pod.key: list(pod.containers) for pod in reader.pods_on(step.node).pods if pod.containers}
-            if reader.node(step.node).boot_id != boot:
-                return "its kubelet has not reported since the boot", pods
-            return node_problem(self._leases, reader, step.node), pods
+            node = reader.node(step.node)
+            has_reported = node.boot_id == facts.boot
+            silent = "its kubelet has not reported since the boot"
+            problem = node_problem(self._leases, reader, step.node) if has_reported else silent
         except OrchestratorError as err:
             if not err.retryable:
                 raise
-            return f"the API server is unreachable: {err}", {}
+            return msgspec.structs.replace(facts, problem=f"the API server is unreachable: {err}")
+        return msgspec.structs.replace(facts, problem=problem, pods=pods, schedulable=not node.unschedulable)
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when the host has a new boot ID, and everything that ran before is running again."""
         before = recorded(previous, step.id, self.Facts)
-        if before is None:
-            if facts.away:
-                return Blocked(f"{step.node} {facts.away}", str(suggest.orchestrator("hosts check", step.node)))
-            return Needed("reboot the host")
+        is_ahead = before is None or facts.boot == before.boot
+        if is_ahead and (blocked := uncordoned_meanwhile(step, previous, schedulable=facts.schedulable)):
+            return blocked
         if facts.away:
-            return Needed(f"{step.node} {facts.away}")
+            away = f"{step.node} {facts.away}"
+            return Needed(away) if before else Blocked(away, str(suggest.orchestrator("hosts check", step.node)))
+        if before is None:
+            return Needed("reboot the host")
         if facts.boot == before.boot:
             return Needed("the host has not shut down yet")
         down = [f"{unit} is {facts.units.get(unit, 'inactive')}" for unit, state in before.units.items()

@@ -47,6 +47,7 @@ ARGUMENTS = {
     "node add": ("new-1", "--role", "worker"),
     "os-upgrade": ("cp-1",),
     "reboot": ("cp-1",),
+    "node run": ("cp-1", "--command", "true"),
     "etcd restore": ("snapshot.db",),
     "etcd replace-member": ("cp-1",),
 }

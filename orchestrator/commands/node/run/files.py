@@ -13,6 +13,7 @@ from orchestrator.maintenance.system.host_command import LocalFile
 
 _MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEAD_BYTES = 256
+_RELATIVE = re.compile(r"(?<![\w./])\./([\w.-]+)")
 
 
 def with_files(argv: Sequence[str], others: Iterable[Path]) -> tuple[tuple[str, ...], tuple[LocalFile, ...]]:
@@ -26,6 +27,13 @@ def with_files(argv: Sequence[str], others: Iterable[Path]) -> tuple[tuple[str, 
     for file in map(_read, paths):
         if files.setdefault(file.name, file).sha256 != file.sha256:
             raise BadUsage(f"two files are named {file.name}", remedy="rename one: they go to the same directory")
+    for name in _RELATIVE.findall(" ".join(arguments)):
+        if name not in files and Path(name).is_file():
+            raise BadUsage(
+                f"the command uses ./{name}, which is not copied to the hosts",
+                remedy="add --file",
+                with_flags=("--file", name),
+            )
     if is_local:
         _check_script(Path(program))
         program = f"./{Path(program).name}"

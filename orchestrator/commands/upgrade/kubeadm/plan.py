@@ -127,13 +127,14 @@ class KubeadmMethod(UpgradeMethod):
             lane += self._settle_control_plane(node, to)
             if self._kubelets_wait() and behind(node, to):
                 waiting_kubelets.append(node)
+                lane += self.options.hooks.after_steps(self.build, node.name)
             else:
                 lane += self._upgrade_kubelet(node, to)
             self.build.wave(lane, *alongside)
             self.pause("first-control-plane", node.name)
         for node in waiting_kubelets:
-            checks = self.steps.custom_checks(node.name, "checks-before")
-            self.build.wave([self.steps.baseline(node.name), *checks, *self._upgrade_kubelet(node, to)])
+            baseline = self.steps.baseline(node.name)
+            self.build.wave([baseline, *self.steps.begin_node(node.name), *self._upgrade_kubelet(node, to)])
         if self.control_planes:
             self.pause("control-planes", self.control_planes[-1].name)
 

@@ -308,7 +308,7 @@ def test_a_run_pauses_once(world):
 @pytest.mark.parametrize(("on_node", "where"), [(False, "laptop"), (True, "node-1")])
 def test_hook_gets_its_node_and_run(world, on_node, where):
     hook = HookCommand(("notify", "the team"), 30.0, on_node=on_node)
-    stage = Stage(world, "hook.run", "node-1", more="before", request={"before": hook})
+    stage = Stage(world, "hook.run", "node-1", more="before", request={"hooks": NodeHooks(before=hook)})
     assert stage.decide() == Needed(Mentions("notify the team"))
 
     assert stage.apply() == Done(ANY)

@@ -212,8 +212,12 @@ def test_flags_reach_the_plan(blocked, apps):
     assert wish.flags.replacement_timeout_s == 60.0
     assert not wish.renews
     assert not wish.close_connections
-    assert (wish.before.argv, wish.before.timeout_s, wish.before.on_node) == (("notify", "a b"), 60.0, True)
-    assert wish.after is None
+    assert (wish.hooks.before.argv, wish.hooks.before.timeout_s, wish.hooks.before.on_node) == (
+        ("notify", "a b"),
+        60.0,
+        True,
+    )
+    assert wish.hooks.after is None
     assert app.settings.ssh
     assert {kubeadm.options for kubeadm in app.params("kubeadm.upgrade")} == {wish.options}
 

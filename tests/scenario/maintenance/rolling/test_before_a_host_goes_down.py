@@ -213,6 +213,15 @@ def test_interrupted_pod_is_deleted_last_and_waited_for(operator, database, word
     assert operator.site.pods["shop/pg-0"].ready
 
 
+def test_pod_that_serves_volumes_leaves_after_the_interrupted_one(operator, database):
+    operator.site.add_controller("InstanceManager", "longhorn-system", "manager", 1, on=["node-1"])
+    operator.site.pass_time(1)
+
+    operator.run("reboot", "node-1", "--interrupt", "shop/pg")
+
+    assert [verb for verb, *_ in operator.world.effects if verb in ("evict", "delete")][-2:] == ["delete", "evict"]
+
+
 def test_other_closed_pdb_still_blocks(operator, database):
     operator.site.change_budget("default/web", max_unavailable=0)
     operator.site.pass_time(1)

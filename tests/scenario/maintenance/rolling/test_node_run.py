@@ -74,6 +74,8 @@ def test_words_reach_the_host_as_they_were_typed(operator, words, argv):
         (("--", "./marked.sh"), 2, "byte order mark"),
         (("--file", ".", "--", "./go.sh"), 2, "not a regular file"),
         (("--file", "sub/go.sh", "--", "./go.sh"), 2, "two files are named go.sh"),
+        (("--", "bash", "./go.sh"), 2, "--file go.sh"),
+        (("--command", "./go.sh && true"), 2, "./go.sh, which is not copied"),
         (("--timeout", "0", "--", "./go.sh"), 2, "too short"),
         (("--kubelet-version", "1.37", "--", "./go.sh"), 2, "a full version"),
         (("--kubelet-version", "1.37.2", "--", "./go.sh"), 20, "newer than the control plane"),
@@ -100,6 +102,17 @@ def test_failed_command_stops_the_roll_and_runs_again_only_there(operator):
     operator.world.resume()
 
     assert starts == ["node-1", "node-2", "node-2", "node-3", "cp-1"]
+
+
+def test_node_that_was_uncordoned_after_a_failure_is_drained_again(operator):
+    install(operator.site, codes=(3,))
+    with pytest.raises(CommandFailed):
+        operator.run(*RUN, "node-1", "--", "./go.sh")
+    operator.world.uncordon("node-1")
+
+    operator.world.resume()
+
+    assert [verb for verb, *_ in operator.world.effects if verb in ("cordon", "start")][-2:] == ["cordon", "start"]
 
 
 def test_failure_that_nobody_has_seen_is_reported_before_the_command_runs_again(operator):

@@ -1,9 +1,12 @@
 """Rolls wait for storage, alerts and the user's commands."""
 
+from contextlib import suppress
+
 import pytest
 
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.discovery import ResourceType
+from tests.fakes.crash import Crash
 from tests.fakes.site_world import At
 
 WORKERS = ("node-1", "node-2", "node-3")
@@ -100,6 +103,36 @@ def test_accepted_ceph_warning_does_not_hide_the_rebuild(operator, screen):
     operator.run(*REBOOT, "--accept", "storage-degraded")
 
     assert replicas.fewest == 2
+
+
+def test_accepted_problem_counts_again_once_it_was_resolved(operator):
+    replicas = Replicas(operator.site).as_ceph()
+    replicas.warnings["PG_DEGRADED"] = {}
+    operator.site.pass_time(400)
+    plan = operator.plan(*REBOOT, "--accept", "storage-degraded")
+    replicas.warnings.clear()
+    operator.site.pass_time(400)
+
+    with suppress(Crash):
+        operator.world.start(plan, life=At(("cordon", "node-1")))
+    operator.world.resume()
+
+    assert replicas.fewest == 2
+
+
+def test_resume_checks_again_before_the_cordon(operator):
+    healthy = [True]
+    operator.site.commands["check"] = lambda: (0 if healthy else 1, "")
+    operator.configure(health_checks=[{"name": "drbd", "command": "check"}])
+    with suppress(Crash):
+        operator.run("upgrade", "apply", "--to", "1.37", "--no-try-data", life=At(("start", "cp-1"), time=2))
+    assert not operator.world.order("cordon")
+    healthy.clear()
+
+    with pytest.raises(GoalNotReached, match="drbd"):
+        operator.world.resume()
+
+    assert not operator.world.order("cordon")
 
 
 @pytest.mark.parametrize("words", [("upgrade", "apply", "--to", "1.37"), ("node", "run", "node-1", "--", "true")])
@@ -209,3 +242,18 @@ def test_checks_do_not_see_what_the_hooks_set(operator):
     operator.run(*REBOOT)
 
     assert len(operator.site.hooks) == 2 * len(WORKERS)
+
+
+def test_node_that_was_uncordoned_is_drained_again_without_checking_what_its_hook_set(operator):
+    operator.site.commands["check"] = lambda: (
+        int(bool(operator.site.hooks) and operator.site.hooks[-1][1][-1] == "set"),
+        "",
+    )
+    operator.configure(health_checks=[{"name": "flags", "command": "check"}], before_node="set", after_node="unset")
+    with suppress(Crash):
+        operator.run("reboot", "node-1", life=At(("evict",)))
+    operator.world.uncordon("node-1")
+
+    operator.world.resume()
+
+    assert operator.site.machines["node-1"].boots == 2
