@@ -44,7 +44,7 @@ def install_newest(directory: Path, python: Path = Path(sys.executable)) -> Path
     run([str(python), "-m", "venv", str(directory)])
     binaries = directory / "bin"
     # Compiling takes most of pip's time, and most modules of the dependencies are never imported.
-    run([str(binaries / "pip"), "install", "--quiet", "--no-input", "--no-compile", str(_build_wheel(directory))])
+    run([str(binaries / "pip"), "install", "--quiet", "--no-input", "--no-compile", str(build_wheel(directory))])
     return binaries
 
 
@@ -53,7 +53,7 @@ def install_oldest(directory: Path, python: Path = Path(sys.executable)) -> Path
     uv("venv", "--python", str(python), str(directory))
     binaries = directory / "bin"
     # For uv, the dependencies of a wheel are not direct ones, so pyproject.toml is passed as well.
-    requirements = ["--requirements", str(PYPROJECT), str(_build_wheel(directory))]
+    requirements = ["--requirements", str(PYPROJECT), str(build_wheel(directory))]
     uv("pip", "install", "--python", str(binaries / "python"), "--resolution", "lowest-direct", *requirements)
     return binaries
 
@@ -96,7 +96,8 @@ def _pip_settings() -> dict[str, str]:
     return variables
 
 
-def _build_wheel(directory: Path) -> Path:
+def build_wheel(directory: Path) -> Path:
+    """Build a wheel of this checkout below `directory`."""
     output = directory / "dist"
     run([sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(output)], cwd=CHECKOUT)
     [wheel] = output.glob("*.whl")

@@ -23,7 +23,7 @@ from orchestrator.errors import Interrupted, OrchestratorError, Refused
 from orchestrator.features import load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
-from orchestrator.maintenance.playbooks.lock import PlaybookLock
+from orchestrator.maintenance.playbooks.lock import PlaybookLease, PlaybookLock
 from orchestrator.maintenance.undo import undo, undo_or_abandon, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
 
@@ -106,6 +106,7 @@ class App(Connection):
             runs.MACHINE: runs.machine(),
             runs.HOSTS: self.machines.places(),
             runs.PLAYBOOK: runs.playbook_step(),
+            runs.ROLLOUT: runs.rollout_member(),
             "window": self.settings.window,
             **(metadata or {}),
         }
@@ -227,16 +228,17 @@ class App(Connection):
 
     def _lock(self, plan: Plan) -> LeaseStore:
         if _lock_place(plan) == "api":
-            return self._api_lock()
+            return self._api_lock(plan)
 
         node = next((step.params.lock for step in plan.steps() if step.params.lock), min(plan.nodes()))
         return NodeLock(self.host(node), self.clock)
 
-    def _api_lock(self) -> LeaseStore:
+    def _api_lock(self, plan: Plan) -> LeaseStore:
         """Return the cluster's Lease; in a playbook, the one that the playbook's run holds."""
-        store = KubeLeases(self.session, self.clock)
         run, _ = runs.playbook_step()
-        return PlaybookLock(store, run) if run else store
+        if run:
+            return PlaybookLock(KubeLeases(self.session, self.clock), run)
+        return (PlaybookLease if plan.kind == "play" else KubeLeases)(self.session, self.clock)
 
     def _closed(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why the maintenance window keeps work from starting on a node, if it does."""
@@ -260,9 +262,18 @@ class App(Connection):
             return contextlib.nullcontext()
 
         backup = any(step.params.lock for step in plan.steps())
-        store = self._api_lock()
+        store = self._api_lock(plan)
         sink, known = FilteredSink(self.sink), runs.owner_process_dead
-        lease = Lease(store, self.owner, run, self.clock, sink, turns_back=not backup, unattended=known)
+        lease = Lease(
+            store,
+            self.owner,
+            run,
+            self.clock,
+            sink,
+            turns_back=not backup,
+            unattended=known,
+            title=display_title(plan.title),
+        )
         return hold_api_lock_too(store, lease, run, self.sink, binding=not plan.of_run)
 
     def needs_confirmation(self, plan: Plan) -> bool:

@@ -16,6 +16,7 @@ from lab.bench import (
     default_drains,
     drains,
     exports,
+    fleet,
     moves,
     os_upgrades,
     report,
@@ -55,7 +56,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
     bench.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
-    what = "defaults|drains|upgrade|os-upgrade|strategies|restore|backup|export|scale"
+    what = "defaults|drains|upgrade|os-upgrade|strategies|restore|backup|export|scale|fleet"
     others = bench.add_subparsers(metavar=what, help="run a different benchmark")
     default_drains.add(others)
     moves.add(others)
@@ -66,6 +67,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     backup.add(others)
     exports.add(others)
     scale.add(others)
+    fleet.add(others)
 
 
 def _bench(args: argparse.Namespace) -> int:

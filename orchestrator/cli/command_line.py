@@ -174,6 +174,7 @@ class CommandLine:
     make_app: Callable[..., App] | None = None  # creates the application; None for `App`
     #: The values of the settings file, keyed by the equivalent environment variables.
     settings: dict[str, Any] = field(default_factory=dict)
+    settings_file: Path | None = None  # the file of `--config` or its variable, as an absolute path
     metrics: dict[str, Any] | None = None  # where `run_metrics` writes the result, or None
     typed: ParsedCommand | None = field(init=False)
 

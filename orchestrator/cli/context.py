@@ -40,7 +40,11 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
     known = ConnectionSettings(kubeconfig, common.context, **(values | settings))
     asks, line = attended(), command_line.process.line
-    progress = NullSink() if quiet else sink(common.log_format, live=live, verbose=common.verbose)
+    progress = NullSink() if quiet else sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
+    if common.detach:
+        from orchestrator.cli.detach import DetachingSink  # noqa: PLC0415  only for this flag
+
+        progress = DetachingSink(progress, common.output)
     make_app = line.make_app if line and line.make_app is not None else App
     app = make_app(
         known,
@@ -93,7 +97,11 @@ def event_notice(text: str) -> None:
 
 def confirm(plan: Plan) -> bool:
     """Ask on the terminal. A plan that affects a whole cluster is confirmed by typing the cluster's name."""
-    name = next((name for s in plan.steps() if (name := s.params.cluster_name)), "")
+    return ask_to_proceed(next((name for s in plan.steps() if (name := s.params.cluster_name)), ""))
+
+
+def ask_to_proceed(name: str = "") -> bool:
+    """Ask for a yes on the terminal, or for the cluster's `name`."""
     sys.stderr.write(f"To proceed, type the cluster's name ({name}): " if name else "Proceed? [y/N] ")
     sys.stderr.flush()
     answer = sys.stdin.readline().strip()

@@ -25,6 +25,7 @@ def command(
     ssh: bool = False,
     changes: bool = False,
     window: bool = False,
+    detach: bool = False,
     settings: bool = True,
     exits: Mapping[int, str | None] | None = None,
 ) -> Callable[[Callable[..., None]], typer.Typer]:
@@ -32,13 +33,15 @@ def command(
 
     A parameter whose type is a dataclass stands for one option for each field. Parameters and fields with the same name
     share one option. `common: Common` holds the options that all commands have, plus `--ssh` and `--window` on request;
-    with `changes`, also `--owner`, `--dry-run` and `--yes`. With `settings`, the settings file supplies defaults.
+    with `changes`, also `--owner`, `--dry-run` and `--yes`. Commands with `--window` take long, so they also have
+    `--detach`. With `settings`, the settings file supplies defaults.
 
     `exits` adds to the exit codes that follow from these flags; None removes one. An option's `rich_help_panel` is its
     heading in the help, and its long names after the first are hidden aliases.
     """
     left_out = {*(() if output else ["output"]), *(() if ssh else ["ssh"]), *(() if changes else _CHANGES)}
     left_out |= set() if window else {"window"}
+    left_out |= set() if window or detach else {"detach"}
 
     def declare(function: Callable[..., None]) -> typer.Typer:
         parameters: dict[str, inspect.Parameter] = {}
@@ -55,6 +58,10 @@ def command(
         files = [_CONFIG, _INVENTORY] if settings else []
 
         def called(**values: Any) -> None:
+            if values.get("detach"):
+                from orchestrator.cli.detach import run_detached  # noqa: PLC0415  only for this flag
+
+                run_detached()
             grouped = {name: kind(**{key: values[key] for key in keys}) for name, (kind, keys) in groups.items()}
             function(**{name: grouped[name] if name in groups else values[name] for name in signature.parameters})
 
@@ -120,6 +127,7 @@ def _use(context: typer.Context, path: Path) -> None:
     values = settings_file.settings(path)
     if command_line.process.line and context.parent:  # without a parent, it is a playbook step being checked
         command_line.process.line.settings = values
+        command_line.process.line.settings_file = path.absolute() if named_settings(context) else None
     names = {str(p.envvar): str(p.name) for p in context.command.params if p.envvar}
     context.default_map = {names[variable]: value for variable, value in values.items() if variable in names}
 

@@ -231,6 +231,7 @@ MetricsFile = Annotated[
         help="Write metrics for node_exporter's textfile collector (*.prom).",
     ),
 ]  # fmt: skip
+Detach = Annotated[bool, _common("--detach", help="Once the run has started, continue it in the background.")]
 Quiet = Annotated[bool, _common("--quiet", "-q", help="Print nothing on success.")]
 
 
@@ -243,6 +244,7 @@ class Common:
     dry_run: DryRunOption = DryRunChoice.NONE
     yes: Yes = False
     window: WindowOption = ""
+    detach: Detach = False
     output: OutputOption = Output.TABLE
     verbose: Verbose = False
     log_format: LogFormatOption = LogFormat.TEXT

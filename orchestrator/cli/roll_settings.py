@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -15,10 +18,19 @@ from orchestrator.maintenance.checks.settings import CHECKS, FROM_PLAYBOOK, Roll
 def roll_settings() -> RollSettings:
     """Return the built-in settings, overridden by the settings file, and then by the playbook that runs the command."""
     line = command_line.process.line
-    settings = defaults()
-    if line and CHECKS in line.settings:
-        settings = settings.overridden_by(line.settings[CHECKS])
+    settings = _with_file(line.settings if line else {})
     try:
         return settings.overridden_by(decoder(RollSettings).decode(os.environ.get(FROM_PLAYBOOK) or "{}"))
     except msgspec.DecodeError as err:
         raise BadUsage(f"invalid ${FROM_PLAYBOOK}: {err}", remedy="unset it; only playbooks set it") from err
+
+
+def roll_settings_of(path: Path | None) -> RollSettings:
+    """Return the built-in settings, overridden by this settings file, or else by the one of this process."""
+    from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import
+
+    return _with_file(settings_file.settings(path)) if path else roll_settings()
+
+
+def _with_file(values: Mapping[str, Any]) -> RollSettings:
+    return defaults().overridden_by(values[CHECKS]) if CHECKS in values else defaults()

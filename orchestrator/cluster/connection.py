@@ -15,7 +15,7 @@ from orchestrator.engine import retry, runs
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event, Sink, report_retries
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.lease import locked
+from orchestrator.engine.lease import LeaseRecord, locked
 from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
@@ -230,18 +230,22 @@ class Connection:
 
     def check_not_locked(self) -> None:
         """Fail fast if another run holds the lock. The enclosing playbook does not count. Does not take the lock."""
-        lease = self.session.with_retries(
+        lease = self.read_lease()
+        playbook, _ = runs.playbook_step()
+        if lease and lease.is_held(self.clock.wall()):
+            is_ours = bool(playbook) and lease.run == playbook
+            if not is_ours and not runs.owner_process_dead(lease.run):
+                raise locked(lease, self.owner)
+
+    def read_lease(self) -> LeaseRecord | None:
+        """Return the cluster's lock, even if it has expired."""
+        return self.session.with_retries(
             retry.API_READ,
             KubeLeases(self.session, self.clock).read,
             clock=self.clock,
             patience_s=self.settings.patience_s,
             scheduled=report_retries(self.sink),
         )
-        held = lease and lease.holder and self.clock.wall() - lease.renewed < lease.duration_s
-        playbook, _ = runs.playbook_step()
-        ours = lease and playbook and lease.run == playbook
-        if lease and held and not ours and not runs.owner_process_dead(lease.run):
-            raise locked(lease, self.owner)
 
     def use_cluster_of_run(self, run: Contents) -> None:
         """Connect to the cluster and the hosts of a run, the same way as the run."""

@@ -175,7 +175,7 @@ class Journal:
         self._mutex = threading.Lock()
         self._previous: dict[str, StoredFacts] = {}
         self._done: set[str] = set()
-        self._lock = _lock(directory)
+        self._lock = lock(directory)
         try:
             self._fd = os.open(directory / FILE, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError:
@@ -318,10 +318,10 @@ def locked(directory: Path) -> bool | None:
 
 def wait_until_free(directory: Path) -> None:
     """Wait until the child processes of a killed run have exited. Raise Locked if a process works on the run."""
-    child_process.unlock(_lock(directory))
+    child_process.unlock(lock(directory))
 
 
-def _lock(directory: Path) -> int:
+def lock(directory: Path) -> int:
     """Lock the run, and return the file descriptor. The kernel releases the lock however the process exits."""
     fd = os.open(directory / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     began = time.monotonic()

@@ -41,6 +41,12 @@ class LeaseRecord:
     duration_s: int  # the lease expires this long after `renewed`
     resource_version: str = ""
     uid: str = ""
+    title: str = ""  # what the run does, such as `upgrade to v1.35.2`
+    progress: str = ""  # such as `node 7 of 12`
+
+    def is_held(self, wall: float) -> bool:
+        """Return whether the lease has not expired, if the holder's clock agrees with `wall`."""
+        return bool(self.holder) and wall - self.renewed < self.duration_s
 
 
 def locked(record: LeaseRecord, user: str) -> Locked:
@@ -105,6 +111,9 @@ class Lease:
     turns_back: bool = False
     #: Returns whether the process of a run is known to have exited. Its lease is taken over immediately.
     unattended: Callable[[str], bool] = lambda _: False
+    #: Each renewal publishes these two, as in `LeaseRecord`.
+    title: str = ""
+    progress: str = ""
     _record: LeaseRecord = field(init=False)
 
     def __post_init__(self) -> None:
@@ -212,7 +221,7 @@ class Lease:
         """Return a record of this run, as the next version of `old`."""
         now = self.clock.wall()
         version, uid = (old.resource_version, old.uid) if old else ("", "")
-        return LeaseRecord(self.holder, self.run, now, now, self.duration_s, version, uid)
+        return LeaseRecord(self.holder, self.run, now, now, self.duration_s, version, uid, self.title, self.progress)
 
     def _expires(self, record: LeaseRecord) -> bool:
         """Watch the lease of another run for its duration. Return True if nobody renews it, False if it is deleted."""
@@ -290,7 +299,9 @@ class Lease:
                 return
             now, wall = self.clock.now(), self.clock.wall()
             try:
-                self._record = self.store.replace(replace(self._record, renewed=wall))
+                self._record = self.store.replace(
+                    replace(self._record, renewed=wall, title=self.title, progress=self.progress)
+                )
             except ApiNotFound:
                 if not self.turns_back:
                     self._lose(DELETED)

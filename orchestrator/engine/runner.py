@@ -41,6 +41,7 @@ from orchestrator.engine.plan import (
     Step,
     StepFacts,
     Wave,
+    display_title,
 )
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
@@ -145,7 +146,7 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     try:
         with Lease(
             leases, holder, journal.run, clock, sink,
-            start_thread=start_thread, turns_back=turns_back, unattended=unattended,
+            start_thread=start_thread, turns_back=turns_back, unattended=unattended, title=display_title(plan.title),
         ) as run.lease:  # fmt: skip
             refused = False
             if resumed:
@@ -171,6 +172,21 @@ def _nodes_taken_out(plan: Plan) -> dict[str, int]:
     """Return the nodes that the plan takes out of service, numbered from 1 in that order."""
     nodes = dict.fromkeys(step.node for step in plan.steps() if step.params.takes_out)
     return {node: number for number, node in enumerate(nodes, start=1)}
+
+
+def _progress(plan: Plan) -> dict[int, str]:
+    """Return the number of a wave -> how far the run is when it starts, such as `node 7 of 12`.
+
+    A node counts from the wave that takes it out of service. In plans without such steps, it counts from its last wave.
+    """
+    order = _nodes_taken_out(plan)
+    if order:
+        outs = ([order[s.node] for lane in wave.lanes for s in lane.steps if s.params.takes_out] for wave in plan.waves)
+        return {number: f"node {max(out)} of {len(order)}" for number, out in enumerate(outs, start=1) if out}
+    noun = "node" if all(step.params.ON_NODE for step in plan.steps()) else "step"
+    last_waves = {lane.node: number for number, wave in enumerate(plan.waves, start=1) for lane in wave.lanes}
+    reached = enumerate(sorted(last_waves.values()), start=1)
+    return {number: f"{noun} {count} of {len(last_waves)}" for count, number in reached}
 
 
 def _positions(plan: Plan) -> dict[str, dict[str, int]]:
@@ -260,11 +276,13 @@ class _Run:
 
     def carry_out(self) -> None:
         """Carry out the waves. Each starts when the one before is finished."""
+        progress = _progress(self.plan)
         for number, wave in enumerate(self.plan.waves, start=1):
             steps = {step.id for lane in wave.lanes for step in lane.steps}
             if steps <= self.journal.done:
                 continue
             self.emit("wave.started", wave=number)
+            self.lease.progress = progress.get(number, self.lease.progress)
             self._run_lanes(number, wave)
             self._raise_failure()
             if not steps <= self.journal.done:

@@ -34,11 +34,18 @@ METRICS = "metrics_file"
 
 #: The run of the playbook that started the run, and the step.
 PLAYBOOK = "playbook"
+#: The key of the rollout that the run belongs to, and the cluster's name there; no name for the rollout's own run.
+ROLLOUT = "rollout"
 
 #: Tells a command that it is a step of a playbook, whose run holds the cluster's lock: the run's id.
 PLAYBOOK_RUN = "ORCHESTRATOR_PLAYBOOK_RUN"
 #: The step: the name of the playbook's plan, and the step's ID.
 PLAYBOOK_STEP = "ORCHESTRATOR_PLAYBOOK_STEP"
+
+#: The kind of run that records a rollout.
+ROLLOUT_KIND = "rollout"
+#: Tells `play` that it is part of a rollout: the rollout's key and the cluster's name, with a space in between.
+ROLLOUT_MEMBER = "ORCHESTRATOR_ROLLOUT"
 
 #: How many completed runs are kept.
 KEPT = 200
@@ -55,6 +62,8 @@ class RunSummary:
     over: bool = False  # nothing to resume or undo: the run ended, or started no step
     playbook: str = ""  # the run of the playbook that started the run
     step: str = ""  # the name of the playbook's plan, and the step's id there
+    rollout: str = ""  # the key of the rollout that the run belongs to
+    cluster: str = ""  # the cluster's name in that rollout
 
     @property
     def open(self) -> bool:
@@ -142,7 +151,8 @@ def _summary(path: Path) -> RunSummary | None:
     state = "running" if running else contents.state
     over = not running and (contents.ended or not contents.previous)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
-    return RunSummary(path.name, state, contents.started, contents.plan.title, over, playbook, step)
+    rollout, cluster = contents.meta.get(ROLLOUT) or ("", "")
+    return RunSummary(path.name, state, contents.started, contents.plan.title, over, playbook, step, rollout, cluster)
 
 
 def journals() -> Iterator[Contents]:
@@ -190,13 +200,14 @@ def resolve(name: str) -> str:
 def last(*, releases: bool = True) -> RunSummary | None:
     """Return the run that an operator means by `last`: the newest open run, else the newest that is not an undo.
 
-    With `releases`, the open run can be an undo.
+    With `releases`, the open run can be an undo. A rollout is open for days, so it only counts by its age.
     """
     runs = listing()
     open_runs = {run.id for run in runs if run.open}
     runs = tuple(run for run in runs if run.playbook not in open_runs)  # resuming the playbook resumes its command
     others = [run for run in runs if not run.id.startswith("release-")]
-    return next((run for run in (runs if releases else others) if run.open), others[0] if others else None)
+    candidates = (run for run in (runs if releases else others) if kind_of(run.id) != ROLLOUT_KIND)
+    return next((run for run in candidates if run.open), others[0] if others else None)
 
 
 def unfinished(plan: Plan) -> str:
@@ -208,6 +219,17 @@ def unfinished(plan: Plan) -> str:
 def playbook_step() -> tuple[str, str]:
     """Return the run of the playbook that this process is a step of, and the step; two empty strings otherwise."""
     return os.environ.get(PLAYBOOK_RUN, ""), os.environ.get(PLAYBOOK_STEP, "")
+
+
+def rollout_member() -> tuple[str, str]:
+    """Return the key of the rollout that started this process, and the cluster's name; two empty strings otherwise."""
+    key, _, cluster = os.environ.get(ROLLOUT_MEMBER, "").partition(" ")
+    return key, cluster
+
+
+def of_rollout(key: str) -> list[RunSummary]:
+    """Return the playbook runs of a rollout's clusters, newest first."""
+    return [run for run in listing() if run.rollout == key and run.cluster]
 
 
 def active_run(server: str) -> str:
@@ -256,6 +278,9 @@ def owner_process_dead(run: str) -> bool:
 
 
 def retain(kept: int = KEPT) -> None:
-    """Remove completed runs, except the newest `kept`. Other runs are never removed."""
-    for run in [run for run in listing() if run.over][kept:]:
+    """Remove completed runs, except the newest `kept`. Those of an unfinished rollout stay, as do all other runs."""
+    listed = listing()
+    rolling = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
+    needed = {run.id for run in listed if run.rollout in rolling}
+    for run in [run for run in listed if run.over and needed.isdisjoint((run.id, run.playbook))][kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

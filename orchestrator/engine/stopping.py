@@ -44,14 +44,14 @@ def stopping(log: Callable[[Stop], None]) -> Iterator[Stop]:
     `log` runs in the signal handler, so it must not take a lock. SIGHUP stays ignored if this process was started with
     it ignored, as by `nohup`. SIGINT is always handled, although background jobs of scripts ignore it.
 
-    In a command of a playbook, any number of SIGTERM is one request: the playbook passes SIGTERM on, and systemd sends
-    it to both. Source: systemd.kill(5), KillMode.
+    In a child of a playbook or a rollout, any number of SIGTERM is one request: the parent passes SIGTERM on, and
+    systemd sends it to both. Source: systemd.kill(5), KillMode.
     """
     stop = Stop()
-    in_playbook, _ = runs.playbook_step()
+    is_child = bool(runs.playbook_step()[0] or runs.rollout_member()[0])
 
     def handle(number: int, _frame: object) -> None:
-        if number == signal.SIGTERM and stop.terminated and in_playbook:
+        if number == signal.SIGTERM and stop.terminated and is_child:
             return
         stop.terminated |= number == signal.SIGTERM
         stop.request()

@@ -105,12 +105,20 @@ class KubeconfigFile(_Kebab):
 def read(path: Path) -> KubeconfigFile | None:
     """Read a file; None if it does not exist."""
     try:
-        raw = _cleaned(_loaded(path.read_bytes() if path.is_file() else _stream(path))) or {}
-        file = msgspec.convert(raw, KubeconfigFile, strict=False)
+        content = path.read_bytes() if path.is_file() else _stream(path)
     except FileNotFoundError:
         return None
     except OSError as err:
         raise _unreadable(path, err.strerror or type(err).__name__) from err
+    return _parse(path, path.absolute().parent, content)
+
+
+@functools.lru_cache(maxsize=256)
+def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
+    """Parse the content of a file. It is cached, because a fleet reads its kubeconfig once for each cluster."""
+    try:
+        raw = _cleaned(_loaded(content)) or {}
+        file = msgspec.convert(raw, KubeconfigFile, strict=False)
     except yaml.MarkedYAMLError as err:
         line = err.problem_mark.line + 1 if err.problem_mark else "unknown"
         problem = (err.problem or "").partition("'")[0].rstrip()  # the quoted part may be a password starting with !
@@ -127,7 +135,7 @@ def read(path: Path) -> KubeconfigFile | None:
         names = [entry.name for entry in kind]
         if twice := next((name for name in names if names.count(name) > 1), ""):
             raise _unreadable(path, f'two entries of the same kind are named "{twice}"')
-    _resolve(file, path.absolute().parent)
+    _resolve(file, directory)
     return file
 
 

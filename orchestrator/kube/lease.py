@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 RUN_ANNOTATION = "kube-orchestrator.io/run"
+TITLE_ANNOTATION = "kube-orchestrator.io/title"
+PROGRESS_ANNOTATION = "kube-orchestrator.io/progress"
 #: Much shorter than the lease's duration, so that there is time for a second attempt.
 REQUEST_TIMEOUT_S = 4.0
 
@@ -45,15 +47,17 @@ class LeaseObject(Wire):
 
     def fact(self) -> LeaseRecord:
         """Convert to the type of the engine."""
-        spec = self.spec
+        spec, annotations = self.spec, self.metadata.annotations or {}
         return LeaseRecord(
             holder=spec.holder_identity,
-            run=(self.metadata.annotations or {}).get(RUN_ANNOTATION, ""),
+            run=annotations.get(RUN_ANNOTATION, ""),
             acquired=spec.acquire_time.timestamp() if spec.acquire_time else 0.0,
             renewed=spec.renew_time.timestamp() if spec.renew_time else 0.0,
             duration_s=spec.lease_duration_seconds,
             resource_version=self.metadata.resource_version,
             uid=self.metadata.uid,
+            title=annotations.get(TITLE_ANNOTATION, ""),
+            progress=annotations.get(PROGRESS_ANNOTATION, ""),
         )
 
 
@@ -129,7 +133,9 @@ class KubeLeases:
 
 def _object(record: LeaseRecord) -> dict[str, Any]:
     """Return the Lease object. Source: `MicroTime` is RFC 3339 with exactly six decimal places."""
-    metadata: dict[str, Any] = {"name": NAME, "namespace": NAMESPACE, "annotations": {RUN_ANNOTATION: record.run}}
+    shown = {TITLE_ANNOTATION: record.title, PROGRESS_ANNOTATION: record.progress}
+    annotations = {RUN_ANNOTATION: record.run, **{key: text for key, text in shown.items() if text}}
+    metadata: dict[str, Any] = {"name": NAME, "namespace": NAMESPACE, "annotations": annotations}
     if record.resource_version:
         metadata |= {"resourceVersion": record.resource_version, "uid": record.uid}
     return {

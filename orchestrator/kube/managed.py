@@ -21,6 +21,10 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import Node
 
 
+class ManagedElsewhere(Refused):
+    """The cluster has to be upgraded with a tool other than kubeadm."""
+
+
 @dataclass(frozen=True, slots=True)
 class ManagedCluster:
     """A cluster that another tool upgrades."""
@@ -234,7 +238,7 @@ def check_kubeadm_upgrades(nodes: Sequence[Node]) -> None:
     """Raise Refused if the cluster has to be upgraded with a tool other than kubeadm."""
     if managed := managed_cluster(nodes):
         text = f"this cluster is managed by {managed.name}, not by kubeadm ({managed.evidence})"
-        raise Refused(text, remedy=managed.remedy)
+        raise ManagedElsewhere(text, remedy=managed.remedy)
 
 
 def _evidence(signs: _Signs, node: Node) -> str:

@@ -64,6 +64,10 @@ class ApiObjects(ApiReader):
         except ApiNotFound:
             return None
 
+    def text(self, path: str, query: Mapping[str, str]) -> str:
+        """Read plain text, such as the log of a pod, without retries."""
+        return self._attempt("GET", path, f"read {path}", query=query, accept="*/*").body.decode(errors="replace")
+
     def created(self, path: str, body: _ANY) -> bool:
         """Create an object. Return False if one of that name exists."""
 

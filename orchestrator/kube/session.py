@@ -127,6 +127,13 @@ class Session:
             return ""
         return hashlib.sha256(certificates).hexdigest() if certificates else ""
 
+    def close(self) -> None:
+        """Close the idle connections. A later request opens new ones."""
+        with self._lock:
+            if self._client:
+                self._client.close()
+            self._client = None
+
     def shown_certificate(self, timeout_s: float) -> bytes:
         """Return the server's certificate in DER, without verification; b"" without one. No credentials are sent."""
         if not self.server.startswith("https://"):

@@ -21,3 +21,12 @@ class Document(Shape):
 
     api_version: str  # `kube-orchestrator.io/v1`.
     kind: str  # The name of the document, as in the heading.
+
+
+class FleetRow(Shape):
+    """What every command reports for each cluster of a fleet."""
+
+    name: str  # The name in the fleet file, or else the context.
+    context: str  # The context of the kubeconfig.
+    exit_code: int  # The exit code of the command for this cluster alone.
+    error: str  # Why there is no result. Otherwise empty.

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -169,7 +170,8 @@ class Place:
     def said(self, pod, *command):
         """Run a command in a pod, and return all of its output."""
         done = self.attempt(pod, *command)
-        return done.stdout + done.stderr
+        # Some versions of kubectl log about their connection, as in `E1227 09:42:10.922394 2913 websocket.go:297]`.
+        return done.stdout + re.sub(r"(?m)^E\d{4} .*websocket\.go.*\n", "", done.stderr)
 
     def fetched(self, pod, address):
         """Fetch an address from a pod. Return the response, or the error."""

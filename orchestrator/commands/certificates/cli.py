@@ -14,6 +14,7 @@ from orchestrator.accepting import accepted_names, shown_name
 from orchestrator.cli import perform
 from orchestrator.cli.context import application, split
 from orchestrator.cli.declare import command
+from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
 from orchestrator.cli.options import NODES, PATIENCE_S, UNREACHED, Common, complete_nodes
@@ -26,6 +27,7 @@ from orchestrator.commands.certificates import hints, hosts, output, preflight
 from orchestrator.commands.certificates.clients import describe_left
 from orchestrator.commands.certificates.cluster_steps import RestartPods
 from orchestrator.commands.certificates.facts import KEPT_DIRECTORY, CaKind, Phase
+from orchestrator.commands.certificates.fleet import show_fleet
 from orchestrator.commands.certificates.own_kubeconfig import read_own
 from orchestrator.commands.certificates.renewal import prepare_renewal
 from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
@@ -112,6 +114,7 @@ def certificates(
     metrics_file: MetricsFile = None,
     via: Via = None,
     *,
+    several: FleetFlags,
     common: Common,
 ) -> None:  # fmt: skip
     """List the certificates on all nodes, and when they expire.
@@ -126,6 +129,10 @@ def certificates(
             )
         return
     within_s = 0.0 if expires_within is None else long_duration(expires_within, "--expires-within")
+    if several.given:
+        refuse_with_fleet("--via", "--metrics-file")
+        show_fleet(several.clusters(common), common)
+        return
     if metrics_file:
         check_output_file(metrics_file)
     app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)

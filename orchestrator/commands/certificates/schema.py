@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.output.schema import Document, Shape
+from orchestrator.output.schema import Document, FleetRow, Shape
 
 
 class CertificateShape(Shape):
@@ -28,3 +28,17 @@ class CertificateList(Document):
     certificates: list[CertificateShape]  # Sorted by host, then by expiry date.
     unread: list[str]  # Why hosts or files could not be read.
     replacing: list[str]  # The CAs of an unfinished `replace-ca`.
+
+
+class FleetCertificatesRow(FleetRow):
+    """The certificates of one cluster of a fleet."""
+
+    first: CertificateShape | None = None  # The one that expires first, of those that are not rotated automatically.
+    due: int = 0  # How many certificates are due.
+    unread: int = 0  # How many hosts or files could not be read.
+
+
+class FleetCertificates(Document):
+    """The result of `certificates --fleet` and `certificates --contexts`."""
+
+    clusters: list[FleetCertificatesRow]  # In the order in which they were given.

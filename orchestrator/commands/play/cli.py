@@ -4,31 +4,37 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any, NoReturn
 
 import typer
 
 from orchestrator import child_process, suggest
 from orchestrator.child_process import own_command
-from orchestrator.cli import perform, playbooks, run_metrics
+from orchestrator.cli import command_line, perform, playbooks, run_metrics
 from orchestrator.cli.command_line import STEP_PLACE, options_of, root_command
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
+from orchestrator.cli.fleet import PANEL, FleetFile, refuse_with_fleet
 from orchestrator.cli.metrics_file import MetricsFile
-from orchestrator.cli.options import Common, Quiet
+from orchestrator.cli.options import Common, DryRunChoice, Quiet, complete_contexts
 from orchestrator.cli.output import discard, say, write
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.play import after_failure
+from orchestrator.commands.play.risks import describe_risks
+from orchestrator.commands.play.rollout import member
+from orchestrator.commands.play.rollout.command import RolloutRequest, roll_out
 from orchestrator.commands.play.schema import schema
-from orchestrator.engine import runs
+from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Done, Plan
+from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import (
     ApiError,
     ApiUnreachable,
+    BadUsage,
     CommandFailed,
     Interrupted,
     Locked,
@@ -48,13 +54,43 @@ _WHEN = {"ok": "", "always": ", even after a failure", "failed": ", only after a
 _FINE = (0, WORK_NEEDED)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RolloutFlags:
+    """The options of a rollout."""
+
+    fleet: FleetFile = None
+    approve: Annotated[
+        list[str] | None,
+        typer.Option("--approve", metavar="STAGE", rich_help_panel=PANEL, help="Let this stage start when it is due."),
+    ] = None
+    retry: Annotated[
+        list[str] | None,
+        typer.Option("--retry", metavar="CLUSTER", rich_help_panel=PANEL, help="Resume this cluster's failed run."),
+    ] = None
+    label: Annotated[
+        str,
+        typer.Option(
+            "--rollout", metavar="NAME", rich_help_panel=PANEL,
+            help="Start a finished rollout over under a new name, such as 2027-01.",
+        ),
+    ] = ""  # fmt: skip
+    on: Annotated[
+        str,
+        typer.Option(
+            "--on", metavar="CONTEXT", rich_help_panel=PANEL, autocompletion=complete_contexts,
+            help="Carry out the runs as Jobs in this management cluster.",
+        ),
+    ] = ""  # fmt: skip
+
+
 @command(
     "orchestrator play",
     "orchestrator play rolling-upgrade -e version=1.37 --dry-run",
     "orchestrator play ./night.yaml --yes --wait 1h",
+    "orchestrator play rolling-upgrade -e version=1.37 --fleet fleet.yaml",
     changes=True,
     window=True,
-    exits={4: "Paused, for example by the maintenance window", 11: "A step failed"},
+    exits={4: "Paused by the maintenance window, or a rollout has to wait", 11: "A step failed"},
 )
 def play(
     playbook: Annotated[
@@ -77,10 +113,11 @@ def play(
         typer.Option(
             "--wait",
             metavar="DURATION",
-            help="Wait this long if another run holds the cluster's lock.",
+            help="Wait this long if another run holds the cluster's lock. With --fleet: for soak times and windows.",
             parser=lambda text: duration(text, "--wait"),
         ),
     ] = None,
+    rollout: RolloutFlags,
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
     common: Common,
@@ -88,6 +125,8 @@ def play(
     """Run the commands in a playbook as one run. Without a playbook, list the built-in ones.
 
     Every step gets a dry run before the first one starts. If the run stops, `resume` continues inside the step.
+
+    With --fleet, run it on several clusters in stages. Repeat the same command until it exits with 0.
     """
     if show_schema:
         write(f"{json.dumps(schema(root_command()), indent=1)}\n")
@@ -96,21 +135,55 @@ def play(
         rows = ((name, _summary(path)) for name, path in playbooks.shipped().items())
         write("\n".join(columns(("PLAYBOOK", "DESCRIPTION"), rows)) + "\n")
         return
+    variables = playbooks.given_variables(variable or ())
+    if rollout.fleet:
+        refuse_with_fleet("--metrics-file")
+        approve, retry = rollout.approve or (), rollout.retry or ()
+        request = RolloutRequest(
+            playbook, variables, rollout.fleet, approve, retry, rollout.label, rollout.on, wait or 0.0, quiet
+        )
+        raise typer.Exit(roll_out(request, common))
+    if rollout.approve or rollout.retry or rollout.label or rollout.on:
+        raise BadUsage("--approve, --retry, --rollout and --on need a fleet file", remedy="add --fleet FILE")
     path = playbooks.playbook_path(playbook)
     metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
-    known, words = playbooks.read_playbook(path, playbooks.given_variables(variable or ()))
+    # As the first process of a pod, it would otherwise ignore SIGTERM until its run has started.
+    with interrupted_by_sigterm() if runs.rollout_member()[0] else nullcontext():
+        if common.dry_run is DryRunChoice.NONE and (earlier := member.earlier_run()):
+            app = application(common, quiet=quiet, live=False)
+            say(f"Resuming run {earlier.id}" if earlier.open else f"Run {earlier.id} had already finished.")
+            resume(app, earlier.id, app.resume)
+        else:
+            _play(path, variables, common, metadata, wait=wait, quiet=quiet)
+
+
+def _play(
+    path: Path,
+    variables: dict[str, str],
+    common: Common,
+    metadata: Mapping[str, Any],
+    *,
+    wait: float | None,
+    quiet: bool,
+) -> None:
+    """Check the playbook, give its steps a dry run, and start its run."""
+    known, words = playbooks.read_playbook(path, variables)
+    line = command_line.process.line
+    if line and line.settings_file:  # the commands must have the same health checks and hooks
+        known = replace(known, variables={**known.variables, "ORCHESTRATOR_CONFIG": str(line.settings_file)})
     if not common.window:
         common = replace(common, window=known.window)
     app = application(common, quiet=quiet, live=False)
     playbooks.check_cluster(app.session.choice, known, path)
-    commands = {number: _command(app, known, known.tasks[number - 1], line) for number, line in words.items()}
+    member.check_identity(app)
+    commands = {number: _command(app, known, known.tasks[number - 1], each) for number, each in words.items()}
     title = f"play {known.name or path.stem}"
     plan = plan_of(known, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
         _dry_run_steps(path, known, commands, quiet=False)
         raise typer.Exit(WORK_NEEDED)
     steps = count(len(known.tasks), "step")
-    summary = f"Cluster {_place(app)}: {title} ({steps}{_warning(commands.values())})"
+    summary = f"Cluster {_place(app)}: {title} ({steps}{describe_risks(words.values())})"
     deadline = app.clock.now() + (wait or 0.0)
     while True:
         if wait:
@@ -165,6 +238,12 @@ def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOu
         raise
 
 
+def resume_rollout(_app: App, run: str, _resume_run: object) -> NoReturn:
+    """Resume a rollout: call the command that started it again."""
+    words = journal.read(runs.directory(run)).meta["command"]
+    raise typer.Exit(root_command()(args=words, standalone_mode=False) or 0)
+
+
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a playbook: the JSON outcome, and the text."""
     done = "as it was found"
@@ -199,19 +278,6 @@ def _summary(path: Path) -> str:
 def _place(app: App) -> str:
     choice = app.session.choice
     return choice.context or choice.cluster or app.session.server
-
-
-def _warning(commands: Iterable[PlayCommand.Params]) -> str:
-    """Say what the commands do to hosts. The dry runs have scrolled away by the time of the question."""
-    names = {" ".join(command.words[:2]) for command in commands}
-    firsts = {name.partition(" ")[0] for name in names}
-    risks = {
-        "hosts may reboot": firsts & {"reboot", "os-upgrade"} or names & {"node run"},
-        "the control plane restarts": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
-        "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"}
-        or names & {"upgrade apply", "upgrade finish", "node remove", "node run"},
-    }
-    return "".join(f"; {risk}" for risk, found in risks.items() if found)
 
 
 def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -> PlayCommand.Params:

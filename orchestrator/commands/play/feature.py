@@ -10,6 +10,7 @@ FEATURE = Feature(
             shows_progress=False,
             resume="commands.play.cli:resume",
             undo_result="commands.play.cli:undo_result",
-        )
+        ),
+        "rollout": Run(undo="", shows_progress=False, resume="commands.play.cli:resume_rollout"),
     },
 )

@@ -21,6 +21,7 @@ _STOPPED_EXITS = {code: MEANINGS[code] for code in (11, 20, 21, 30, 130)}
 @command(
     "orchestrator resume last",
     "orchestrator resume drain-20261124-0159-7f3a",
+    detach=True,
     exits={**_STOPPED_EXITS, 4: "Paused again"},
 )
 def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:

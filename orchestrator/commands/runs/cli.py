@@ -10,13 +10,14 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import Output, OutputOption, RunId, Verbose
+from orchestrator.cli.options import Common, Output, OutputOption, RunId, Verbose, complete_runs
 from orchestrator.cli.output import show, write
 from orchestrator.cli.run_selection import local_time, resolve_last
 from orchestrator.commands.runs import text
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.errors import BadUsage
+from orchestrator.maintenance.fleet.model import JobSettings
 from orchestrator.maintenance.reports import report, words
 from orchestrator.maintenance.reports.formats import render
 from orchestrator.output.bodies import utc
@@ -84,3 +85,34 @@ def show_run(
         show(Output.TABLE, {}, text.render(found, verbose=verbose))
     else:
         write(render(found, output))
+
+
+@command(
+    "orchestrator runs follow last",
+    "orchestrator runs follow job/prod-1-3fa2c1d0 --context management",
+    output=False,
+    exits={0: "The run finished; otherwise, the run's own exit code", 130: "Interrupted, or the run was killed"},
+)
+def follow(
+    run: Annotated[
+        str,
+        typer.Argument(
+            metavar="RUN", help="A run ID, a prefix of one, `last`, or job/NAME.", autocompletion=complete_runs
+        ),
+    ],
+    namespace: Annotated[
+        str, typer.Option("--namespace", "-n", metavar="NAMESPACE", help="Namespace of the Job.")
+    ] = JobSettings().namespace,
+    *,
+    common: Common,
+) -> None:
+    """Show the output of a run until it ends, and exit with its code.
+
+    Ctrl-C stops the watching, not the run.
+    """
+    from orchestrator.cli.context import application  # noqa: PLC0415  slow, and not needed to list runs
+    from orchestrator.commands.runs.follow import follow_job, follow_run  # noqa: PLC0415
+
+    if run.startswith("job/"):
+        raise typer.Exit(follow_job(application(common, quiet=True), namespace, run.removeprefix("job/")))
+    raise typer.Exit(follow_run(engine_runs.resolve(resolve_last(run)[0])))

@@ -15,20 +15,11 @@ from orchestrator.engine.window import Window
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.kubeconfig import SERVICE_ACCOUNT
+from orchestrator.maintenance.in_cluster.pod import FILES, IMAGE, LABEL, NAME, PlaybookPod, claim_spec, pod_spec
 from orchestrator.output.manifests import as_yaml
 
 #: The Secret with `id_ed25519`, `known_hosts` and `config`, as in `~/.ssh`.
 SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secret
-#: The user of the image; see the Dockerfile in this directory.
-USER = 10001
-_FILES = "/etc/orchestrator"
-_STATE = "/var/lib"
-#: Where the built-in playbooks put backups by default.
-_BACKUPS = "/var/backups"
-#: Source: Kubernetes, "Object Names and IDs": RFC 1123 labels and subdomains.
-_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
-_NAME = re.compile(rf"{_LABEL.pattern}(\.{_LABEL.pattern})*")
-_IMAGE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._:/@-]*")
 #: Source: Kubernetes `validation/cronjob.go`: a Job's name is that of its CronJob with 11 more characters, at most 63.
 _LONGEST_NAME = 52
 #: After this time the Job fails. Otherwise a pod that can never start would silently block all later Jobs.
@@ -64,13 +55,13 @@ class PodJob:
 
     def __post_init__(self) -> None:
         """Refuse names that the API server would refuse."""
-        if not _IMAGE.fullmatch(self.image):
+        if not IMAGE.fullmatch(self.image):
             remedy = "use an image reference, such as registry.example.com/orchestrator:1.0"
             raise BadUsage(f'invalid --image "{self.image}"', remedy=remedy)
-        if not _LABEL.fullmatch(self.namespace):
+        if not LABEL.fullmatch(self.namespace):
             remedy = "use up to 63 lower-case letters, digits and dashes"
             raise BadUsage(f'invalid --namespace "{self.namespace}"', remedy=remedy)
-        if not all(map(_NAME.fullmatch, self.secrets)):  # not repeated here: it may be a secret
+        if not all(map(NAME.fullmatch, self.secrets)):  # not repeated here: it may be a secret
             remedy = f"to list the Secrets: {suggest.kubectl('get secrets -n', self.namespace)}"
             raise BadUsage("--secret expects the name of a Secret, not its value", remedy=remedy)
 
@@ -96,11 +87,7 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
             "metadata": named,
-            "spec": {
-                "accessModes": ["ReadWriteOnce"],
-                "resources": {"requests": {"storage": "10Gi"}},
-                **({"storageClassName": job.storage_class} if job.storage_class else {}),
-            },
+            "spec": claim_spec(job.storage_class),
         },
         {
             "apiVersion": "batch/v1",
@@ -184,76 +171,25 @@ def _files(job: PodJob) -> dict[str, str]:
 
 
 def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
-    # Source: Kubernetes, "Define a Command and Arguments": `$(NAME)` is a variable, and `$$` stands for `$`.
-    variables = [f"--var={text}".replace("$", "$$") for text in job.variables]
-    mounts, volumes = _volumes(job)
-    return {
-        "serviceAccountName": job.name,
-        "restartPolicy": "Never",
-        # A run that is told to stop finishes what must not be interrupted.
-        "terminationGracePeriodSeconds": 600,
-        "securityContext": {
-            "runAsNonRoot": True,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
-            "seccompProfile": {"type": "RuntimeDefault"},
-        },
-        **(_elsewhere(drained) if drained else {}),
-        "containers": [
-            {
-                "name": "orchestrator",
-                "image": job.image,
-                "args": ["play", f"{_FILES}/{job.name}.yaml", *variables, WAIT, "--yes"],
-                "env": [{"name": name, "value": value} for name, value in _environment(job).items()],
-                **(
-                    {"envFrom": [{"secretRef": {"name": n, "optional": True}} for n in job.secrets]}
-                    if job.secrets
-                    else {}
-                ),
-                "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
-                "securityContext": {
-                    "allowPrivilegeEscalation": False,
-                    "readOnlyRootFilesystem": True,
-                    "capabilities": {"drop": ["ALL"]},
-                },
-                "volumeMounts": mounts,
-            }
-        ],
-        "volumes": volumes,
-    }
-
-
-def _volumes(job: PodJob) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Return where the container has its volumes, and the volumes."""
-    mounts: list[dict[str, Any]] = [
-        {"name": "files", "mountPath": _FILES, "readOnly": True},
-        {"name": "runs", "mountPath": f"{_STATE}/orchestrator", "subPath": "runs"},
-        {"name": "runs", "mountPath": _BACKUPS, "subPath": "backups"},
-        {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108  the pod's own
-    ]
-    volumes: list[dict[str, Any]] = [
-        {"name": "files", "configMap": {"name": job.name}},
-        {"name": "runs", "persistentVolumeClaim": {"claimName": job.name}},
-        {"name": "tmp", "emptyDir": {}},
-    ]
-    if job.reaches_hosts:
-        mounts.append({"name": "ssh", "mountPath": "/home/orchestrator/.ssh", "readOnly": True})
-        # Without its Secret, a pod would wait forever. So it starts, and the error is in its log.
-        secret = {"secretName": SSH_SECRET, "defaultMode": 0o440, "optional": True}
-        volumes.append({"name": "ssh", "secret": secret})
-    return mounts, volumes
+    pod = PlaybookPod(
+        image=job.image,
+        arguments=["play", f"{FILES}/{job.name}.yaml", *(f"--var={text}" for text in job.variables), WAIT, "--yes"],
+        config_map=job.name,
+        claim=job.name,
+        environment=_environment(job),
+        ssh_secret=SSH_SECRET if job.reaches_hosts else "",
+        secrets=job.secrets,
+    )
+    return {"serviceAccountName": job.name, **(_elsewhere(drained) if drained else {}), **pod_spec(pod)}
 
 
 def _environment(job: PodJob) -> dict[str, str]:
     """Return the variables of the container. Each pod has a new host name, so the owner of its runs is the CronJob."""
     return {
-        "KUBECONFIG": f"{_FILES}/kubeconfig",
-        "XDG_STATE_HOME": _STATE,
+        "KUBECONFIG": f"{FILES}/kubeconfig",
         "TZ": job.time_zone,  # for a playbook's window
         "ORCHESTRATOR_OWNER": f"{job.namespace}/{job.name}",
-        "ORCHESTRATOR_SSH": "true",
-        **({"ORCHESTRATOR_CONFIG": f"{_FILES}/settings"} if job.settings else {}),
+        **({"ORCHESTRATOR_CONFIG": f"{FILES}/settings"} if job.settings else {}),
     }
 
 

@@ -9,6 +9,7 @@ import typer
 
 from orchestrator.cli.context import application, sink
 from orchestrator.cli.declare import command
+from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import PATIENCE_S, Common
 from orchestrator.cli.output import OutputFailed, say, show
@@ -16,6 +17,7 @@ from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.commands.status import attention, metrics
 from orchestrator.commands.status import command as surveys
 from orchestrator.commands.status import output as tables
+from orchestrator.commands.status.fleet import show_fleet
 from orchestrator.commands.status.wait import wait_until_clear
 from orchestrator.kube.durations import duration
 from orchestrator.paths import replace_file
@@ -46,6 +48,7 @@ FAILED = 20
     "orchestrator status",
     "orchestrator status -v",
     "orchestrator status --wait 10m",
+    "orchestrator status --contexts staging,prod",
     "orchestrator status --metrics-file /var/lib/node_exporter/status.prom",
     ssh=True,
     exits={0: "The cluster was read", 11: None, FAILED: "With --check or --wait: something needs attention"},
@@ -57,6 +60,7 @@ def status(
     hosts: Hosts = False,
     metrics_file: MetricsFile = None,
     *,
+    several: FleetFlags,
     common: Common,
 ) -> None:
     """Show a summary of the cluster, and what needs attention.
@@ -67,6 +71,10 @@ def status(
     With -v, it also shows which applications run where, why a node is empty or unschedulable, and why pods run on
     control plane nodes.
     """
+    if several.given:
+        refuse_with_fleet("--wait", "--hosts", "--all", "--metrics-file")
+        show_fleet(several.clusters(common), common, check=check)
+        return
     if metrics_file:
         check_output_file(metrics_file)
     app = application(common, patience_s=PATIENCE_S, quiet=wait is not None)

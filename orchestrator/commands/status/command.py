@@ -10,17 +10,19 @@ from orchestrator.cluster.facts.emulation import served_trial
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.commands.status import unfinished
-from orchestrator.commands.status.overview import NewestBackup, Overview, StatusReport, overview
+from orchestrator.commands.status.overview import LockHolder, NewestBackup, Overview, StatusReport, overview
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiForbidden
 from orchestrator.kube.causes import MOST, newest_warning
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.checks.ask import first_results
 from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.text import printable_line
 
 
-def status(app: Connection, checks: Iterable[HealthCheck] = ()) -> StatusReport:
+def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: bool = True) -> StatusReport:
     """Read everything that `status` shows.
 
     Raise an error if any list cannot be read, because an incomplete status would be misleading.
@@ -41,11 +43,23 @@ def status(app: Connection, checks: Iterable[HealthCheck] = ()) -> StatusReport:
         seen=replace(_with_warnings(reader, seen), checks=tuple(first_results(reader, checks))),
         server_expires=info.serving_certificate_expiry(),
         credentials=info.credentials(),
-        backup=last_backup(app),
+        backup=last_backup(app) if with_backup else NewestBackup(),
         stopped_runs=_stopped_runs({node.cordon.run for node in seen.nodes if node.cordon} - {""}),
         trial=trial,
         unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
+        run=_lock_holder(app),
     )
+
+
+def _lock_holder(app: Connection) -> LockHolder | None:
+    try:
+        lease = app.read_lease()
+    except ApiForbidden:
+        return None
+    if lease is None or lease.run == runs.playbook_step()[0]:
+        return None
+    run, title, owner, progress = map(printable_line, (lease.run, lease.title, lease.holder, lease.progress))
+    return LockHolder(run, title, owner, progress, active=lease.is_held(app.clock.wall()))
 
 
 def _is_api_server(pod: Pod) -> bool:

@@ -4,11 +4,12 @@ from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
 _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbudgets", "list"), *need.CONTROLLERS)
+_LOCK = need.rules(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=need.NAME, optional=True)
 
 
 FEATURE = Feature(
     commands=(
         Command("status", "Show a summary of the cluster, and what needs attention", "commands.status.cli:status"),
     ),
-    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS)},
+    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK)},
 )

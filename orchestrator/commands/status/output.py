@@ -14,6 +14,7 @@ from orchestrator.commands.status import schema
 from orchestrator.commands.status.overview import (
     EtcdHealth,
     EtcdOverview,
+    LockHolder,
     MissingPods,
     NewestBackup,
     NodeState,
@@ -73,6 +74,7 @@ def _summary_lines(result: StatusReport) -> list[str]:
         ("cluster", f"{result.server} (context {result.context or 'in-cluster'})"),
         ("version", f"API server {seen.server_version or 'unknown'}, kubelet {_kubelet_versions(seen)}"),
         *([("trial", trials.describe(result.trial, at))] if result.trial else []),
+        *([("run", describe_run(result.run))] if result.run else []),
         ("nodes", _nodes_line(seen)),
         ("applications", _applications_line(seen)),
         ("etcd", _etcd_line(seen.etcd)),
@@ -81,6 +83,12 @@ def _summary_lines(result: StatusReport) -> list[str]:
         ("last backup", _backup_line(result.backup, at)),
     )
     return [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
+
+
+def describe_run(run: LockHolder | schema.LockHolderShape) -> str:
+    """Return a line such as `upgrade to v1.35.2 by ops@jump: node 7 of 12`."""
+    text = f"{run.title or run.id} by {run.owner}" + (f": {run.progress}" if run.progress else "")
+    return text if run.active else f"{text} (no longer running: {run.id})"
 
 
 def _checks_line(seen: Overview) -> str:
@@ -371,6 +379,7 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         ),
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),
+        run=status.run,
         health_checks=[
             schema.HealthCheckShape(each.check.name, not each.failure, list(each.problems.values()), each.error)
             for each in seen.checks

@@ -152,6 +152,17 @@ class NewestBackup:
 
 
 @dataclass(frozen=True, slots=True)
+class LockHolder:
+    """The run that holds the cluster's lock, or held it until its process was killed."""
+
+    id: str
+    title: str  # "" for runs of older versions
+    owner: str
+    progress: str
+    active: bool  # it still renews the lock
+
+
+@dataclass(frozen=True, slots=True)
 class StatusReport:
     """The result of `status`."""
 
@@ -168,6 +179,7 @@ class StatusReport:
     stopped_runs: Mapping[str, str] = field(default_factory=dict)
     trial: Trial | None = None  # the upgrade that is on trial
     unfinished: tuple[Unfinished, ...] = ()  # in the order in which they have to be resolved
+    run: LockHolder | None = None  # None if no run holds the lock, or this user may not read it
 
 
 def overview(

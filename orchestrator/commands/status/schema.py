@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.cluster.unfinished.schema import TrialShape
-from orchestrator.output.schema import Document, Shape
+from orchestrator.output.schema import Document, FleetRow, Shape
 
 
 class ServerShape(Shape):
@@ -209,6 +209,16 @@ class HealthCheckShape(Shape):
     error: str  # Why it could not be run; otherwise empty.
 
 
+class LockHolderShape(Shape):
+    """The run that holds the cluster's lock."""
+
+    id: str  # The ID of the run, on the machine that started it.
+    title: str  # What the run does. Empty for runs of older versions.
+    owner: str  # Who started the run.
+    progress: str  # Such as `node 7 of 12`. May be empty.
+    active: bool  # False if the lock has expired, because the run's process was killed or lost its connection.
+
+
 class ClusterStatus(Document):
     """The result of `status`."""
 
@@ -228,3 +238,19 @@ class ClusterStatus(Document):
     unfinished: list[UnfinishedShape]
     health_checks: list[HealthCheckShape]  # Your health checks, and the built-in ones that apply to this cluster.
     trial: TrialShape | None = None  # The trial of `upgrade apply --trial`. Null without one.
+    run: LockHolderShape | None = None  # Null if no run holds the lock, or you may not read it.
+
+
+class FleetStatusRow(FleetRow):
+    """The status of one cluster of a fleet."""
+
+    version: str = ""  # The version of the API server.
+    summary: Summary | None = None  # Null if the cluster could not be read.
+    attention: str = ""  # What needs attention, in one line.
+    run: LockHolderShape | None = None  # The run that holds the lock.
+
+
+class FleetStatus(Document):
+    """The result of `status --fleet` and `status --contexts`."""
+
+    clusters: list[FleetStatusRow]  # In the order in which they were given.

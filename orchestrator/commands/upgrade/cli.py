@@ -15,6 +15,7 @@ from orchestrator.cli import command_line, perform, run_metrics
 from orchestrator.cli.context import application, attended
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.fleet import FleetFlags
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.machine_flags import Files, MachineFlags, Strategy, read_machines
 from orchestrator.cli.metrics_file import MetricsFile
@@ -26,6 +27,8 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import result, summary
+from orchestrator.commands.upgrade.fleet import show_fleet
+from orchestrator.commands.upgrade.managed import check_through_api
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
@@ -36,6 +39,7 @@ from orchestrator.commands.upgrade.try_data.command import with_tried_data
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.durations import duration
+from orchestrator.kube.managed import ManagedElsewhere
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import accept_flags, findings_text, refusal
 from orchestrator.maintenance.rolling.durations import durations
@@ -206,16 +210,27 @@ def plan(
     try_data: TryData = False,
     machines: MachineFlags,
     drains: DrainFlags,
+    several: FleetFlags,
     common: Common,
 ) -> None:
     """Run the preflight checks, and show what an upgrade would do.
 
     This changes nothing, except that --try-data pulls the new images to one control plane node. It accepts the options
     of `upgrade apply`, and plans for all nodes unless you select some.
+
+    On a cluster that another tool upgrades, such as EKS or k3s, it runs the checks that only need the API.
     """
+    if several.given:
+        show_fleet(several.clusters(common), common)
+        return
     app = application(common, dry_run=DryRun.CLIENT)
     options = _options(app, flags, selection, machines, drains, trial=trial)
-    prepared = upgrades.prepare(app, options, say)
+    try:
+        prepared = upgrades.prepare(app, options, say)
+    except ManagedElsewhere:
+        checked = check_through_api(app, options)
+        show(common.output, checked.document(), checked.text(verbose=common.verbose))
+        raise
     if try_data:
         prepared = with_tried_data(app, prepared, options.accept, say, fetch=True)
     took = durations(runs.durations("upgrade"))

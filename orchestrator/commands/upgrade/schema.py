@@ -6,7 +6,7 @@ import msgspec
 
 from orchestrator.cluster.unfinished.schema import TrialShape
 from orchestrator.output.run_result import HostUpdatesShape, UpgradeFinding
-from orchestrator.output.schema import Document, Shape
+from orchestrator.output.schema import Document, FleetRow, Shape
 
 
 class HopShape(Shape):
@@ -60,6 +60,25 @@ class UpgradePlan(Document):
     #: With `--os-packages` or `--reboot`: the OS updates and reboots. Otherwise null.
     hosts: list[HostUpdatesShape] | None = None
     trial: TrialShape | None = None  # The trial in progress. Null if there is none.
+    #: The provider or distribution, if the cluster has to be upgraded with another tool. There are no steps then.
+    managed_by: str = ""
+    unchecked: list[str] = msgspec.field(default_factory=list)  # With `managedBy`: what could not be checked.
+
+
+class FleetUpgradeRow(FleetRow):
+    """The upgrade plan of one cluster of a fleet."""
+
+    current: str = ""  # The version of the API server.
+    target: str = ""  # The version after the upgrade. Empty if there is nothing to do.
+    managed_by: str = ""  # As in `UpgradePlan`.
+    blocking: list[str] = msgspec.field(default_factory=list)  # The names of the checks that block the upgrade.
+    warnings: list[str] = msgspec.field(default_factory=list)  # The names of the checks that warn.
+
+
+class FleetUpgradePlan(Document):
+    """The result of `upgrade plan --fleet` and `upgrade plan --contexts`."""
+
+    clusters: list[FleetUpgradeRow]  # In the order in which they were given.
 
 
 class ObjectProblem(Shape):

@@ -17,7 +17,19 @@ NOT_STEPS = frozenset(
 )
 #: Options that apply to the whole playbook.
 OF_PLAY = frozenset(
-    {"--yes", "--dry-run", "--kubeconfig", "--context", "--owner", "--config", "--inventory", "--window"}
+    {
+        "--yes",
+        "--dry-run",
+        "--kubeconfig",
+        "--context",
+        "--owner",
+        "--config",
+        "--inventory",
+        "--window",
+        "--detach",
+        "--fleet",
+        "--contexts",
+    }
 )
 #: Keys that mean the argument, although the command also has an option of that name.
 _ARGUMENT_WINS = frozenset(

@@ -3,14 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
 
 from orchestrator import suggest
+from orchestrator.decoding import decoder
+from orchestrator.engine import runs
 from orchestrator.engine.lease import LeaseRecord, LeaseStore
 from orchestrator.errors import ApiConflict, Locked
+from orchestrator.kube.lease import KubeLeases
+
+
+def _command_record(playbook_run: str) -> Path:
+    return runs.directory(playbook_run) / "command.json"
+
+
+class PlaybookLease(KubeLeases):
+    """The Lease of a playbook's run. While a command runs, it shows that command's title and progress."""
+
+    def replace(self, record: LeaseRecord) -> LeaseRecord:
+        """Renew the Lease. If the file is being written, the next renewal shows the command."""
+        with suppress(OSError, msgspec.DecodeError):
+            command = decoder(LeaseRecord).decode(_command_record(record.run).read_bytes())
+            record = replace(record, title=command.title, progress=command.progress)
+        return super().replace(record)
 
 
 class PlaybookLock:
-    """Lets a command work as long as the playbook's run holds the lock. Writes nothing; see `LeaseStore`."""
+    """Lets a command work as long as the playbook's run holds the lock. See `LeaseStore`.
+
+    Instead of the Lease, it writes the command's record to a file, from which `PlaybookLease` publishes the progress.
+    """
 
     def __init__(self, store: LeaseStore, run: str) -> None:
         self._store = store
@@ -28,7 +54,7 @@ class PlaybookLock:
                 f"the playbook's run {self._run} does not hold the cluster's lock",
                 remedy=suggest.orchestrator("resume", self._run),
             )
-        return record
+        return self._publish(record)
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Return the record if the playbook still holds the lock."""
@@ -36,6 +62,11 @@ class PlaybookLock:
             raise ApiConflict(
                 f"run {self._run} lost the cluster's lock", remedy=suggest.orchestrator("resume", self._run)
             )
+        return self._publish(record)
+
+    def _publish(self, record: LeaseRecord) -> LeaseRecord:
+        with suppress(OSError):
+            _command_record(self._run).write_bytes(msgspec.json.encode(record))
         return record
 
     def _held(self) -> bool:
@@ -44,6 +75,8 @@ class PlaybookLock:
 
     def delete(self, record: LeaseRecord) -> None:
         """Leave the lock to the playbook."""
+        with suppress(OSError):
+            _command_record(self._run).unlink()
 
     def watch(self, since: LeaseRecord, timeout_s: float) -> Iterator[LeaseRecord | None]:
         """Yield nothing: each renewal reads the lock."""

@@ -193,7 +193,8 @@ def environment(
     `outcome` is the run's result so far. With `reads_report`, the report is also written.
     """
     result = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
-    return {**os.environ, **variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", ON_END: ""}
+    only_ours = {ON_END: "", runs.ROLLOUT_MEMBER: ""}
+    return {**os.environ, **variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", **only_ours}
 
 
 def check_exit(code: int, what: str, run: StepContext) -> None:

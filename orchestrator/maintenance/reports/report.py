@@ -56,10 +56,12 @@ def load(run: str) -> RunDetails:
     found = build(contents, journal.records(directory), events, running=running)
     found.commands = [_with_output(command, directory) for command in found.commands]
     playbook, _ = contents.meta.get(runs.PLAYBOOK) or ("", "")
-    if not playbook:  # a playbook's command has no runs below it, and the list reads every journal
+    if contents.plan.kind == runs.ROLLOUT_KIND:
+        found.runs = [load(each.id) for each in reversed(runs.of_rollout(contents.meta[runs.ROLLOUT][0]))]
+    elif not playbook:  # a playbook's command has no runs below it, and the list reads every journal
         found.runs = [load(each.id) for each in reversed(runs.listing()) if each.playbook == run]
     causes = [f"{each.title}: {each.error}" for each in found.runs if each.state == "failed"]
-    if found.error:  # a playbook's error only names the command that failed
+    if found.error and contents.plan.kind != runs.ROLLOUT_KIND:  # a playbook's error only names the command that failed
         found.error = "\n".join([*causes, found.error])
     return msgspec.convert(printable(msgspec.to_builtins(found)), RunDetails)
 

@@ -112,13 +112,14 @@ class RunDetails(Shape):
     ended: str | None  # When the run ended or stopped. Null while it runs.
     took_s: float | None  # Seconds from start to end, including the time in which the run was stopped.
     interruptions: list[RunInterruption]  # When the run stopped and was resumed.
-    nodes: list[RunNode]  # The nodes in the order of the plan. For a playbook, these are its steps.
+    #: The nodes in the order of the plan. For a playbook, these are its steps; for a rollout, its clusters.
+    nodes: list[RunNode]
     #: Workloads and PDBs that had too few Ready pods during the run, worst first. Null if they were not watched.
     availability: list[RunShortage] | None
     #: Seconds in which not everything was watched, such as while the API server restarted. Null if nothing was.
     unwatched_s: float | None
     commands: list[RunCommand]  # The commands on hosts, in their order.
-    runs: list[RunDetails]  # For a playbook: the runs of its commands.
+    runs: list[RunDetails]  # For a playbook: the runs of its commands. For a rollout: the local runs of its clusters.
 
 
 class RunReport(Document):

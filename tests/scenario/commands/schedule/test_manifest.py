@@ -8,8 +8,8 @@ import yaml
 
 from lab.installation import CHECKOUT
 from orchestrator import features
-from orchestrator.commands.schedule.manifest import USER
 from orchestrator.kube import kubeconfig, permissions
+from orchestrator.maintenance.in_cluster.pod import USER
 
 AT = ("--at", "sun,mon 02:05", "--image", "registry.example.com/orchestrator:1.0")
 

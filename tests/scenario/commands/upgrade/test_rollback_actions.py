@@ -61,7 +61,9 @@ class RecordingWriter:
 
         return SimpleNamespace(name=node, run=run)
 
-    def run_to_completion(self, node, argv, errand, *, timeout_s, restart=False, on_line=None, waiting=None):
+    def run_to_completion(
+        self, node, argv, errand, *, timeout_s, restart=False, on_line=None, waiting=None, once=False
+    ):
         del errand, timeout_s, restart, on_line, waiting
         return self._note(node, argv)
 

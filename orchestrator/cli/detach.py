@@ -1,0 +1,105 @@
+"""`--detach`: let a run continue after the terminal has closed.
+
+The command runs again in a session of its own, but still with the terminal's streams. So it shows its plan and asks
+its questions as usual. Once its run has started, it switches to a file, and the first process exits.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import typer
+
+from orchestrator import suggest
+from orchestrator.child_process import own_command
+from orchestrator.cli import command_line
+from orchestrator.cli.options import Output
+from orchestrator.cli.output import OutputClosed, OutputFailed, say, settle, show
+from orchestrator.engine import runs
+from orchestrator.engine.events import Event, Sink
+
+#: The descriptor of the pipe on which the second process reports that its run has started.
+_PIPE = "ORCHESTRATOR_DETACHED"
+_pipes: list[int] = []  # in the second process, until it has detached
+
+
+def console_log(run: str) -> Path:
+    """Return the file with the output of a detached run. It is locked until the run's process has exited."""
+    return runs.directory(run) / "console.log"
+
+
+def run_detached() -> None:
+    """Start the second process, and exit once its run has started or it has ended. In that process, just return."""
+    if pipe := os.environ.pop(_PIPE, ""):
+        os.set_inheritable(int(pipe), False)  # noqa: FBT003  it has no keywords
+        _pipes.append(int(pipe))
+        return
+    line = command_line.process.line
+    reading, writing = os.pipe()
+    os.set_inheritable(writing, True)  # noqa: FBT003  as above
+    child = subprocess.Popen(  # noqa: TID251  it has to outlive this process
+        own_command(*(line.words if line else ())),
+        env={**os.environ, _PIPE: str(writing)},
+        start_new_session=True,
+        close_fds=False,  # such as that of `--kubeconfig <(…)`
+    )
+    os.close(writing)
+
+    def pass_on(number: int, _frame: object) -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(child.pid, number)
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, pass_on)
+    with os.fdopen(reading, "rb") as reports:
+        has_started = bool(reports.read(1))
+    code = 0 if has_started else child.wait()
+    raise typer.Exit(code if code >= 0 else 128 - code)
+
+
+def detach(run: str, output: Output) -> None:
+    """Leave the terminal, if this is the second process and it has not done so yet."""
+    if not _pipes:
+        return
+    pipe = _pipes.pop()
+    log = os.open(console_log(run), os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600)
+    fcntl.flock(log, fcntl.LOCK_SH)
+    lines = [
+        f"Run {run} continues in the background.",
+        f"To watch: {suggest.orchestrator('runs follow', run)}",
+        f"To stop:  kill {os.getpid()}",
+    ]
+    document = {"kind": "RunResult", "run": run, "command": runs.kind_of(run), "outcome": "detached"}
+    with suppress(OutputClosed, OutputFailed):
+        show(output, document, "\n".join(lines))
+    settle()
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    for source, stream in ((nothing, sys.stdin), (log, sys.stdout), (log, sys.stderr)):
+        os.dup2(source, stream.fileno())
+    with suppress(OSError):  # the first process was killed
+        os.write(pipe, b"\n")
+    for descriptor in (nothing, log, pipe):
+        os.close(descriptor)
+
+
+class DetachingSink:
+    """Detaches when the first wave starts. By then, the run holds the cluster's lock."""
+
+    def __init__(self, sink: Sink, output: Output) -> None:
+        self._sink = sink
+        self._output = output
+
+    def emit(self, event: Event) -> None:
+        """Pass the event on."""
+        if event.name == "wave.started":
+            try:
+                detach(event.fields["run"], self._output)
+            except OSError as err:
+                say(f"warning: the run stays in the foreground: {err}")
+        self._sink.emit(event)

@@ -1,0 +1,172 @@
+"""`--fleet` and `--contexts`: run a command that only reads for several clusters, and show a row for each."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+from functools import partial
+from pathlib import Path
+from typing import Annotated, TypeVar
+
+import msgspec
+import typer
+
+from orchestrator import child_process, suggest
+from orchestrator.cli import command_line
+from orchestrator.cli.context import split
+from orchestrator.cli.options import Common, complete_contexts
+from orchestrator.cli.output import show
+from orchestrator.decoding import decoder
+from orchestrator.engine.parallel import TaskFailed, Workers
+from orchestrator.errors import BadUsage
+from orchestrator.kube import kubeconfig
+from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
+from orchestrator.output.bodies import build
+from orchestrator.output.schema import Document, FleetRow
+from orchestrator.output.text import columns
+from orchestrator.text import printable_line
+
+D = TypeVar("D", bound=Document)
+R = TypeVar("R", bound=FleetRow)
+
+PANEL = "Several clusters"
+#: How many child processes run at the same time. Each connects to all hosts of its cluster.
+PROCESSES = 8
+#: The options that a child does not inherit.
+_OF_FLEET = frozenset({"--fleet", "--contexts", "--output", "--kubeconfig", "--config", "--inventory", "--log-format"})
+
+FleetFile = Annotated[
+    Path | None, typer.Option("--fleet", metavar="FILE", rich_help_panel=PANEL, help="Use the clusters of this file.")
+]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FleetFlags:
+    """The options that select several clusters."""
+
+    fleet: FleetFile = None
+    contexts: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--contexts", metavar="NAME,…", rich_help_panel=PANEL, autocompletion=complete_contexts,
+            help="Use these kubeconfig contexts. A name may contain *.",
+        ),
+    ] = None  # fmt: skip
+
+    @property
+    def given(self) -> bool:
+        """Whether the command is for several clusters."""
+        return self.fleet is not None or self.contexts is not None
+
+    def clusters(self, common: Common) -> list[FleetCluster]:
+        """Return the selected clusters."""
+        if self.fleet:
+            refuse_with_fleet("--contexts")
+            return list(load_fleet(self.fleet, common).clusters.values())
+        refuse_with_fleet("--context")
+        known = kubeconfig.contexts(str(common.kubeconfig) if common.kubeconfig else None)
+        names: list[str] = []
+        for name in (each.strip() for each in split(self.contexts) or ("",)):
+            matches = [each for each in known if fnmatchcase(each, name)] if "*" in name or not name else [name]
+            if not matches:
+                remedy = f"to list the contexts: {suggest.kubectl('config get-contexts').plain()}"
+                raise BadUsage(f'--contexts "{name}" matches no context', remedy=remedy)
+            names += matches
+        return [_with_defaults(FleetCluster(name, name), common) for name in dict.fromkeys(names)]
+
+
+def load_fleet(path: Path, common: Common) -> Fleet:
+    """Read a fleet file. `--kubeconfig`, `--config` and `--window` apply to the clusters that do not set their own."""
+    from orchestrator.maintenance.fleet.file import read_fleet  # noqa: PLC0415  slow to import
+
+    refuse_with_fleet("--context")
+    fleet = read_fleet(path)
+    return replace(fleet, clusters={name: _with_defaults(each, common) for name, each in fleet.clusters.items()})
+
+
+def _with_defaults(cluster: FleetCluster, common: Common) -> FleetCluster:
+    line = command_line.process.line
+    config = line.settings_file if line else None
+    return replace(
+        cluster,
+        kubeconfig=cluster.kubeconfig or common.kubeconfig,
+        config=cluster.config or config,
+        window=cluster.window or common.window,
+    )
+
+
+def _typed() -> command_line.ParsedCommand:
+    line = command_line.process.line
+    return line.typed if line and line.typed else command_line.ParsedCommand((), (), frozenset())
+
+
+def refuse_with_fleet(*options: str) -> None:
+    """Raise BadUsage if the command line has one of these options, which are for a single cluster."""
+    given = [argument.option for argument in _typed().arguments]
+    selecting = "--fleet" if "--fleet" in given else "--contexts"
+    if option := next((option for option in options if option in given), ""):
+        raise BadUsage(f"{option} cannot be used with {selecting}", remedy="leave out one of them")
+
+
+@dataclass(frozen=True, slots=True)
+class ChildResult:
+    """What the command did for one cluster."""
+
+    exit_code: int
+    stdout: bytes
+    error: str  # the first line of its error, or ""
+
+    def document(self, kind: type[D]) -> D | None:
+        """Return the result that the command printed; None if there is none."""
+        try:
+            return decoder(kind).decode(self.stdout)
+        except msgspec.DecodeError:
+            return None
+
+
+def repeat_for(cluster: FleetCluster) -> ChildResult:
+    """Run this command line for one cluster in a child process, which uses that cluster's settings and asks nothing."""
+    typed = _typed()
+    words = [word for each in typed.arguments if each.option not in _OF_FLEET for word in each.words]
+    argv = child_process.own_command(*typed.path, *cluster.flags, "--output=json", *words)
+    environment = {**os.environ, "ORCHESTRATOR_METRICS_FILE": ""}  # each cluster would overwrite it
+    done = child_process.run(argv, env=environment, stdin=subprocess.DEVNULL, capture_output=True)
+    lines = done.stderr.decode(errors="replace").splitlines()
+    error = next((line.removeprefix("error: ") for line in lines if line.startswith("error: ")), "")
+    if done.returncode and not error and not done.stdout:
+        error = f"the command exited with code {done.returncode}"
+    return ChildResult(done.returncode if done.returncode >= 0 else 1, done.stdout, error)
+
+
+def read_rows(clusters: Sequence[FleetCluster], read: Callable[[FleetCluster], R], at_once: int) -> list[R]:
+    """Read a row for each cluster, in their order. Ctrl-C does not wait for clusters that are slow to respond."""
+    rows: dict[str, R] = {}
+    with Workers(at_once) as workers:
+        for cluster in clusters:
+            workers.submit(cluster.name, partial(read, cluster))
+        while len(rows) < len(clusters):
+            row = workers.take(1.0)
+            if isinstance(row, TaskFailed):
+                raise row.error
+            if row is not None:
+                rows[row.name] = row
+    return [rows[cluster.name] for cluster in clusters]
+
+
+def show_rows(
+    common: Common,
+    kind: type[Document],
+    rows: Sequence[R],
+    header: Sequence[str],
+    cells: Callable[[R], Sequence[str]],
+) -> None:
+    """Show the table or the document, and exit with the highest exit code. An error goes into the last column."""
+    blank = ["-"] * (len(header) - 1)
+    table = [(row.name, *([*blank, f"error: {row.error}"] if row.error else cells(row))) for row in rows]
+    lines = columns(("CLUSTER", *header), ([*map(printable_line, row)] for row in table), wide=common.wide)
+    show(common.output, build(kind, clusters=rows), "\n".join(lines))
+    if code := max(row.exit_code for row in rows):
+        raise typer.Exit(code)

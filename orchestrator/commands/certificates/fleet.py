@@ -1,0 +1,42 @@
+"""`certificates` for several clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator.cli import fleet
+from orchestrator.cli.options import Common
+from orchestrator.commands.certificates.schema import CertificateList, FleetCertificates, FleetCertificatesRow
+from orchestrator.maintenance.fleet.model import FleetCluster
+from orchestrator.output.bodies import build
+
+
+def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
+    """Show the certificate that expires first in each cluster, and exit with the highest code."""
+    rows = fleet.read_rows(clusters, _read, fleet.PROCESSES)
+    fleet.show_rows(common, FleetCertificates, rows, ("EXPIRES", "DUE", "FIRST TO EXPIRE"), _cells)
+
+
+def _read(cluster: FleetCluster) -> FleetCertificatesRow:
+    result = fleet.repeat_for(cluster)
+    found = result.document(CertificateList)
+    if found is None:
+        return build(FleetCertificatesRow, cluster, result)
+    lasting = (each for each in found.certificates if each.due or not each.rotates)
+    return build(
+        FleetCertificatesRow,
+        cluster,
+        result,
+        first=min(lasting, key=lambda each: each.ends, default=None),
+        due=sum(each.due for each in found.certificates),
+        unread=len(found.unread),
+    )
+
+
+def _cells(row: FleetCertificatesRow) -> tuple[str, str, str]:
+    gaps = f"; hosts or files not read: {row.unread}" if row.unread else ""
+    if row.first is None:
+        return "-", "-", f"none found{gaps}"
+    name = row.first.path.rpartition("/")[2] if row.first.node else "your kubeconfig"
+    where = f" on {row.first.node}" if row.first.node else ""
+    return row.first.ends.partition("T")[0], str(row.due), f"{name}{where}{gaps}"

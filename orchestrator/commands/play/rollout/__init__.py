@@ -1,0 +1,1 @@
+"""`play --fleet`: run a playbook on several clusters, stage by stage."""

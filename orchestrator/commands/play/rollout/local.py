@@ -1,0 +1,95 @@
+"""Carry out the runs of a rollout in child processes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from orchestrator.child_process import ChildProcess, own_command
+from orchestrator.commands.play.rollout.member import member_environment
+from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunState, Show, state_after
+from orchestrator.engine import runs
+from orchestrator.engine.stopping import Stop
+from orchestrator.maintenance.reports import report
+
+_POLL_S = 0.2
+_READ_BYTES = 1 << 16
+
+
+class LocalExecutor:
+    """See `RunExecutor`. `flags` are passed on to each `play`."""
+
+    def __init__(self, rollout: Rollout, flags: Sequence[str]) -> None:
+        self._rollout = rollout
+        self._flags = flags
+
+    def states(self) -> Mapping[str, ClusterRun]:
+        """Read the journals."""
+        newest = {run.cluster: run for run in reversed(runs.of_rollout(self._rollout.key))}
+        return {cluster: _state_of(run) for cluster, run in newest.items()}
+
+    def dry_run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> int:
+        """Run `play --dry-run`."""
+        return self._play(cluster, identity, "--dry-run", show, stop)
+
+    def run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> ClusterRun:
+        """Run `play`, which resumes its earlier run if there is one."""
+        code = self._play(cluster, identity, "--yes", show, stop)
+        found = next(
+            (_state_of(run) for run in runs.of_rollout(self._rollout.key) if run.cluster == cluster.name), None
+        )
+        if found and found.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
+            return found
+        state = state_after(code)
+        return found if found and found.state is state else ClusterRun(state, found.id if found else "")
+
+    def _play(self, cluster: RolloutCluster, identity: str, mode: str, show: Show, stop: Stop) -> int:
+        window = [f"--window={cluster.window}"] if cluster.window else []
+        words = [*cluster.entry.flags, *cluster.play_flags, *window, *self._flags, mode]
+        argv = own_command("play", str(self._rollout.playbook), *words)
+        environment = {**os.environ, **member_environment(self._rollout.key, cluster.name, identity)}
+        environment["ORCHESTRATOR_METRICS_FILE"] = ""  # each cluster would overwrite it
+        # A file, not a pipe: a run must never block because this process cannot write its output.
+        with tempfile.TemporaryFile("a+b") as output:
+            lines, passed_on = _LineReader(output.fileno(), show), False
+            child: ChildProcess[Any]
+            with ChildProcess(argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as child:
+                while child.returncode is None:
+                    with suppress(subprocess.TimeoutExpired):
+                        child.wait(_POLL_S)
+                    lines.show_new()
+                    if stop.terminated and not passed_on:  # Ctrl-C reaches it through the terminal
+                        child.stop()
+                        passed_on = True
+            return child.returncode
+
+
+def _state_of(run: runs.RunSummary) -> ClusterRun:
+    if run.state in (RunState.RUNNING, RunState.FINISHED):
+        return ClusterRun(RunState(run.state), run.id)
+    if run.state == "released":
+        return ClusterRun(RunState.FAILED, run.id, "its run was undone")
+    details = report.load(run.id)
+    state = RunState.STOPPED if details.exit_code is None else state_after(details.exit_code)
+    return ClusterRun(state, run.id, details.error.partition("\n")[0])
+
+
+class _LineReader:
+    """Shows the complete lines of a file that another process appends to."""
+
+    def __init__(self, descriptor: int, show: Show) -> None:
+        self._descriptor = descriptor
+        self._show = show
+        self._offset = 0
+        self._rest = b""
+
+    def show_new(self) -> None:
+        while chunk := os.pread(self._descriptor, _READ_BYTES, self._offset):
+            self._offset += len(chunk)
+            *lines, self._rest = (self._rest + chunk).split(b"\n")
+            for line in lines:
+                self._show(line.decode(errors="replace"))

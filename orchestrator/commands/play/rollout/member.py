@@ -1,0 +1,42 @@
+"""`play` for one cluster of a rollout. However often it is started, the playbook runs once."""
+
+from __future__ import annotations
+
+import os
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.engine import runs
+from orchestrator.errors import Refused
+from orchestrator.kube.objects import ApiObjects
+
+#: The identity of the cluster that the rollout has planned and checked.
+EXPECTED_CLUSTER = "ORCHESTRATOR_ROLLOUT_CLUSTER"
+
+
+def member_environment(key: str, cluster: str, identity: str) -> dict[str, str]:
+    """Return the variables that make `play` a part of a rollout."""
+    return {runs.ROLLOUT_MEMBER: f"{key} {cluster}", EXPECTED_CLUSTER: identity}
+
+
+def identity_of(cluster: Connection) -> str:
+    """Return what tells a cluster from others, whatever its address is."""
+    patience_s = cluster.settings.patience_s
+    return ApiObjects(cluster.session, cluster.clock, cluster.sink, patience_s=patience_s).identity()
+
+
+def earlier_run() -> runs.RunSummary | None:
+    """Return the run that this rollout has already started on the cluster, if it is finished or can be resumed."""
+    key, cluster = runs.rollout_member()
+    newest = next((run for run in runs.of_rollout(key) if run.cluster == cluster), None) if key else None
+    return newest if newest and (newest.open or newest.state == "finished") else None
+
+
+def check_identity(app: Connection) -> None:
+    """Refuse credentials that lead to another cluster, such as a Secret with the wrong kubeconfig."""
+    _, cluster = runs.rollout_member()
+    expected = os.environ.get(EXPECTED_CLUSTER, "")
+    if cluster and expected and identity_of(app) != expected:
+        raise Refused(
+            f"{app.session.server} is not the cluster that the rollout knows as {cluster}",
+            remedy="check its context in the fleet file and, with --on, the kubeconfig in its Secret",
+        )

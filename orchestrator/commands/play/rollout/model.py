@@ -1,0 +1,108 @@
+"""What a rollout consists of, and how it starts the runs of its clusters."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path
+from typing import Protocol
+
+from orchestrator.engine.stopping import Stop
+from orchestrator.errors import ApiError, BadUsage, Locked, Paused, Refused
+from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.fleet.model import FleetCluster, FleetStage
+from orchestrator.maintenance.in_cluster.jobs import KILLED
+
+
+class RunState(StrEnum):
+    """The state of a cluster's run. The values appear in JSON, so they never change."""
+
+    PENDING = "pending"
+    RUNNING = "running"
+    PAUSED = "paused"  # by its maintenance window
+    STOPPED = "stopped"  # interrupted or killed
+    REFUSED = "refused"  # no step has failed, so it is tried again
+    FAILED = "failed"
+    FINISHED = "finished"
+
+
+#: A playbook exits with one of these if it cannot start, or loses the cluster. A failed step has another code.
+_REFUSALS = (BadUsage.exit_code, ApiError.exit_code, Refused.exit_code, Locked.exit_code)
+
+
+def state_after(exit_code: int) -> RunState:
+    """Return the state of a run whose process has exited with this code. A negative one is a signal."""
+    if exit_code < 0 or exit_code in KILLED:
+        return RunState.STOPPED
+    if exit_code in _REFUSALS:
+        return RunState.REFUSED
+    return {0: RunState.FINISHED, Paused.exit_code: RunState.PAUSED}.get(exit_code, RunState.FAILED)
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterRun:
+    """The run of one cluster."""
+
+    state: RunState = RunState.PENDING
+    id: str = ""  # for `runs follow`: the ID of the run, or `job/NAME`
+    why: str = ""  # why it is not finished
+
+
+@dataclass(frozen=True, slots=True)
+class RolloutCluster:
+    """A cluster with everything that its run needs."""
+
+    entry: FleetCluster
+    variables: Mapping[str, str]
+    window: str  # its own, or else the playbook's
+    checks: tuple[HealthCheck, ...]
+
+    @property
+    def name(self) -> str:
+        """Its name in the fleet file."""
+        return self.entry.name
+
+    @property
+    def play_flags(self) -> list[str]:
+        """The flags of `play` that do not depend on where it runs."""
+        return [f"--var={name}={value}" for name, value in self.variables.items()]
+
+
+@dataclass(frozen=True, slots=True)
+class Rollout:
+    """A playbook for the clusters of a fleet."""
+
+    key: str  # identifies it across calls; see `rollout_key`
+    title: str
+    playbook: Path
+    clusters: Mapping[str, RolloutCluster]
+    stages: tuple[FleetStage, ...]
+    command: tuple[str, ...]  # the command line that continues it
+    on: str = ""  # the context of the management cluster; "" for this machine
+
+
+def rollout_key(playbook: str, fleet: Path, variables: Mapping[str, str], label: str) -> str:
+    """Return the same key for the same playbook, fleet file, `--var` and `--rollout`, whatever the files contain."""
+    digest = hashlib.sha256(json.dumps([playbook, str(fleet), sorted(variables.items()), label]).encode()).hexdigest()
+    return f"{re.sub(r'[^a-z0-9]+', '-', Path(playbook).stem.lower())[:40]}-{digest[:8]}"
+
+
+#: Shows a line of a run's output.
+Show = Callable[[str], None]
+
+
+class RunExecutor(Protocol):
+    """Carries out the runs of clusters: in child processes, or in Jobs. `identity` is as in `ClusterRecord`."""
+
+    def states(self) -> Mapping[str, ClusterRun]:
+        """Return the runs that exist, by cluster."""
+
+    def dry_run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> int:
+        """Plan the cluster's run, and return the exit code."""
+
+    def run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> ClusterRun:
+        """Start or resume the cluster's run, or attach to it. Return when it has ended, or after a request to stop."""

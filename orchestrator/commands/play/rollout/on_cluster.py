@@ -1,0 +1,133 @@
+"""`--on`: carry out the runs of a rollout as Jobs in a management cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.play.rollout.member import identity_of, member_environment
+from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunState, Show, state_after
+from orchestrator.engine import window
+from orchestrator.engine.stopping import Stop
+from orchestrator.errors import BadUsage, Interrupted, Refused
+from orchestrator.maintenance.fleet.model import JobSettings
+from orchestrator.maintenance.in_cluster.jobs import JobResult, Jobs, job_result, job_spec
+from orchestrator.maintenance.in_cluster.pod import FILES, SSH_DIRECTORY, PlaybookPod, claim_spec, pod_spec
+from orchestrator.yaml_file import read_text
+
+ROLLOUT_LABEL = "kube-orchestrator.io/rollout"
+CLUSTER_LABEL = "kube-orchestrator.io/cluster"
+#: A dry run fails after this long, for example because its image cannot be pulled. A real run has no limit.
+_DRY_RUN_S = 1800
+
+
+class JobExecutor:
+    """See `RunExecutor`. A cluster's PVC outlives its Jobs, so that a new Job resumes the run of an earlier one."""
+
+    def __init__(self, rollout: Rollout, management: Connection, settings: JobSettings) -> None:
+        if not settings.image:
+            remedy = f"add `image:` below `jobs:` in the fleet file; see {suggest.orchestrator('help fleets')}"
+            raise BadUsage("--on needs the image for the Jobs", remedy=remedy)
+        for cluster in rollout.clusters.values():
+            if cluster.window and window.parse(cluster.window).zone is None:
+                raise BadUsage(
+                    f"the window of {cluster.name} has no time zone, and that of a pod may differ from yours",
+                    remedy=f'add one, as in "{window.EXAMPLE}"',
+                )
+        self._rollout = rollout
+        self._settings = settings
+        self._jobs = Jobs(management, settings.namespace)
+        self._identity = identity_of(management)
+        self._id = rollout.key.rpartition("-")[2]
+
+    def states(self) -> Mapping[str, ClusterRun]:
+        """Read the Jobs."""
+        listed = self._jobs.objects.listed(self._jobs.path, f"{ROLLOUT_LABEL}={self._id}")
+        jobs = {job["metadata"]["name"]: job for job in listed}
+        names = {cluster: self._name(cluster) for cluster in self._rollout.clusters}
+        return {cluster: _state_of(name, job_result(jobs[name])) for cluster, name in names.items() if name in jobs}
+
+    def dry_run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> int:
+        """Plan in a Job, which also tests the image, the Secret, the PVC and the network. Delete it afterwards."""
+        name = f"{self._name(cluster.name)}-plan"
+        if left := self._jobs.read(name):
+            self._jobs.remove(left)
+        self._create(name, cluster, identity, dry_run=True)
+        result = self._jobs.follow(name, show, lambda: stop.soft)
+        if job := self._jobs.read(name):
+            self._jobs.remove(job)
+        self._remove_files(name)
+        if result and result.why:
+            show(f"error: {result.why}")
+        return result.exit_code if result else Interrupted.exit_code
+
+    def run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> ClusterRun:
+        """Attach to the cluster's Job. Create it if there is none, or if it has ended without finishing."""
+        name = self._name(cluster.name)
+        job = self._jobs.read(name)
+        if job and (ended := job_result(job)) and ended.exit_code:
+            self._jobs.remove(job)
+            job = None
+        if job is None:
+            self._create(name, cluster, identity, dry_run=False)
+        show(f"runs as Job {self._settings.namespace}/{name}")
+        return _state_of(name, self._jobs.follow(name, show, lambda: stop.soft))
+
+    def _name(self, cluster: str) -> str:
+        return f"{cluster}-{self._id}"
+
+    def _remove_files(self, name: str) -> None:
+        path = f"{self._jobs.core}/configmaps/{name}"
+        if files := self._jobs.objects.found(path):
+            self._jobs.objects.remove(path, files["metadata"]["uid"])
+
+    def _create(self, name: str, cluster: RolloutCluster, identity: str, *, dry_run: bool) -> None:
+        if identity == self._identity:
+            raise Refused(
+                f"{cluster.name} is the management cluster, so its run would drain its own pod",
+                remedy="use another management cluster for it, or run it without --on",
+            )
+        objects, core = self._jobs.objects, self._jobs.core
+        claim, of_cluster = f"orchestrator-{cluster.name}", {CLUSTER_LABEL: cluster.name}
+        metadata = {"name": name, "labels": {**of_cluster, ROLLOUT_LABEL: self._id}}
+        volume = {"metadata": {"name": claim, "labels": of_cluster}, "spec": claim_spec(self._settings.storage_class)}
+        objects.created(f"{core}/persistentvolumeclaims", volume)
+        self._remove_files(name)
+        objects.created(f"{core}/configmaps", {"metadata": metadata, "data": self._files(cluster)})
+        spec = job_spec(self._pod(name, cluster, identity, claim, "--dry-run" if dry_run else "--yes"))
+        if dry_run:
+            spec["activeDeadlineSeconds"] = _DRY_RUN_S
+        objects.created(self._jobs.path, {"metadata": metadata, "spec": spec})
+
+    def _files(self, cluster: RolloutCluster) -> dict[str, str]:
+        files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
+        if cluster.entry.config:
+            files["settings"] = read_text(cluster.entry.config, kind="settings file", remedy="check its path")
+        return files
+
+    def _pod(self, name: str, cluster: RolloutCluster, identity: str, claim: str, mode: str) -> dict[str, Any]:
+        flags = [f"--kubeconfig={SSH_DIRECTORY}/kubeconfig", *cluster.play_flags, mode]
+        if cluster.window:
+            flags.append(f"--window={window.parse(cluster.window)}")
+        environment = {
+            **member_environment(self._rollout.key, cluster.name, identity),
+            "ORCHESTRATOR_OWNER": f"{self._settings.namespace}/{claim}",  # each pod has a new host name
+            **({"ORCHESTRATOR_CONFIG": f"{FILES}/settings"} if cluster.entry.config else {}),
+        }
+        pod = PlaybookPod(
+            image=self._settings.image,
+            arguments=["play", f"{FILES}/playbook.yaml", *flags],
+            config_map=name,
+            claim=claim,
+            environment=environment,
+            ssh_secret=cluster.entry.secret,
+        )
+        return {"automountServiceAccountToken": False, "enableServiceLinks": False, **pod_spec(pod)}
+
+
+def _state_of(name: str, result: JobResult | None) -> ClusterRun:
+    if result is None:
+        return ClusterRun(RunState.RUNNING, f"job/{name}")
+    return ClusterRun(state_after(result.exit_code), f"job/{name}", result.why)

@@ -1,0 +1,103 @@
+"""Check the playbook for each cluster of a fleet, and give each cluster a dry run."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from orchestrator.cli import playbooks
+from orchestrator.cli.fleet import PROCESSES
+from orchestrator.cli.output import warn
+from orchestrator.cli.roll_settings import roll_settings_of
+from orchestrator.commands.play.rollout import health
+from orchestrator.commands.play.rollout.member import identity_of
+from orchestrator.commands.play.rollout.model import RolloutCluster, RunExecutor
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.stopping import Stop
+from orchestrator.errors import BadUsage, Interrupted, Refused
+from orchestrator.maintenance.fleet.connection import connected
+from orchestrator.maintenance.fleet.model import Fleet
+from orchestrator.maintenance.in_cluster.jobs import POD_NOTE
+from orchestrator.maintenance.playbooks.file import parse
+from orchestrator.operations import WORK_NEEDED
+from orchestrator.text import names
+from orchestrator.yaml_file import near, read_text
+
+CommandLines = list[tuple[str, ...]]
+
+
+def read_clusters(path: Path, fleet: Fleet, given: Mapping[str, str]) -> tuple[dict[str, RolloutCluster], CommandLines]:
+    """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps."""
+    declared = parse(read_text(path, kind="playbook", remedy="check its path"), {}, path)[0].variables
+    # One fleet file serves several playbooks, so this is not an error.
+    for name in sorted({name for each in fleet.clusters.values() for name in each.variables} - declared.keys()):
+        if similar := near(name, declared):
+            warn(f"warning: the playbook has no variable `{name}`{similar}")
+    clusters, commands = {}, set[tuple[str, ...]]()
+    for name, entry in fleet.clusters.items():
+        variables = {**{key: value for key, value in entry.variables.items() if key in declared}, **given}
+        try:
+            playbook, words = playbooks.read_playbook(path, variables)
+        except BadUsage as err:
+            err.add_note(f"with the variables of cluster {name}")
+            raise
+        commands.update(words.values())
+        checks = roll_settings_of(entry.config).overridden_by(playbook.settings).enabled_checks
+        clusters[name] = RolloutCluster(entry, variables, entry.window or playbook.window, checks)
+    if any(word.startswith("--pause-after") for words in commands for word in words):
+        raise BadUsage(
+            f"{path}: a rollout cannot use `pause-after`, because its next call would resume the run",
+            remedy="remove it, and give a stage `approval: true` instead",
+        )
+    return clusters, sorted(commands)
+
+
+def plan_clusters(
+    clusters: Sequence[RolloutCluster],
+    executor: RunExecutor,
+    stop: Stop,
+    log: Callable[[str, str], None],
+    *,
+    verbose: bool,
+) -> dict[str, str]:
+    """Give each cluster a dry run, and return its identity. Raise Refused if any cluster has a problem.
+
+    The output of a dry run is shown in one piece: with `verbose`, or if it fails.
+    """
+    by_name, printing = {cluster.name: cluster for cluster in clusters}, threading.Lock()
+
+    def plan(name: str) -> str:
+        if stop.soft:
+            return ""
+        with connected(by_name[name].entry, health.PATIENCE_S) as connection:
+            identity = identity_of(connection)
+        if errors := health.sample_health(by_name[name]).errors:
+            raise Refused(f"its soak could never end: {errors[0]}", remedy="fix the check")
+        lines: list[str] = []
+
+        def collect(line: str) -> None:
+            if line.startswith(POD_NOTE):
+                log(name, line)
+            else:
+                lines.append(line)
+
+        code = executor.dry_run(by_name[name], identity, collect, stop)
+        is_fine = code in (0, WORK_NEEDED)
+        with printing:
+            for line in lines if (verbose or not is_fine) and not stop.soft else ():
+                log(name, line)
+        if not is_fine:
+            error = next((line.removeprefix("error: ") for line in lines if line.startswith("error: ")), "")
+            raise Refused(error or f"its dry run exited with code {code}", remedy="see its output")
+        return identity
+
+    outcomes = attempt_all(by_name, plan, at_once=PROCESSES)
+    if stop.soft:
+        raise Interrupted("stopped while planning", remedy="no cluster was changed")
+    if failed := [each for each in outcomes if each.error]:
+        summary = f"cannot plan {names([each.item for each in failed])}; no cluster was changed"
+        details = (f"  {each.item}: {each.error}" for each in failed)
+        remedy = "fix that, or remove the cluster from the fleet file"
+        raise Refused("\n".join([summary, *details]), remedy=remedy)
+    return {each.item: each.value or "" for each in outcomes}

@@ -1,0 +1,81 @@
+"""Show the output of a run that another process or a Job carries out."""
+
+from __future__ import annotations
+
+import codecs
+import fcntl
+import sys
+import time
+from pathlib import Path
+from typing import BinaryIO
+
+from orchestrator import suggest
+from orchestrator.cli.detach import console_log
+from orchestrator.cli.output import say, write
+from orchestrator.cluster.connection import Connection
+from orchestrator.engine import event_log, journal, runs
+from orchestrator.engine.events import Event
+from orchestrator.maintenance.in_cluster.jobs import Jobs
+from orchestrator.maintenance.reports import report, words
+from orchestrator.output.console import Lines
+
+_POLL_S = 0.2
+#: The exit code for a run whose process was killed.
+_KILLED = 130
+
+
+def follow_run(run: str) -> int:
+    """Show a run of this machine from its start until it ends. Return its exit code."""
+    directory, log = runs.directory(run), console_log(run)
+    resumed = max((each["at"] for each in journal.records(directory) if each["kind"] == "resumed"), default=0.0)
+    if log.exists() and log.stat().st_mtime >= resumed:
+        _follow_log(log)
+    else:
+        _follow_events(directory)
+    ended = report.load(run)
+    if ended.exit_code is None:
+        say(f"The process of run {run} was killed. To continue: {suggest.orchestrator('resume', run).plain()}")
+        return _KILLED
+    say(f"Run {run} {words.state(ended.state)}. Report: {suggest.orchestrator('runs show', run)}")
+    return ended.exit_code
+
+
+def _follow_log(path: Path) -> None:
+    decode = codecs.getincrementaldecoder("utf-8")(errors="replace").decode
+    with path.open("rb") as log:
+        while True:
+            has_ended = _is_unlocked(log)
+            write(decode(log.read()))
+            if has_ended:
+                return
+            time.sleep(_POLL_S)
+
+
+def _is_unlocked(log: BinaryIO) -> bool:
+    try:
+        fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _follow_events(directory: Path) -> None:
+    """Show the progress of a run that was not detached, whose output goes elsewhere."""
+    sink, shown = Lines(sys.stdout), 0
+    while True:
+        has_ended = not journal.locked(directory)
+        events = event_log.read(directory)
+        for fields in events[shown:]:
+            sink.emit(Event(fields["event"], fields, fields["level"]))
+        shown = len(events)
+        if has_ended:
+            return
+        time.sleep(1.0)
+
+
+def follow_job(cluster: Connection, namespace: str, name: str) -> int:
+    """Show the output of a Job's pods until it ends. Return the exit code of its run."""
+    result = Jobs(cluster, namespace).follow(name, lambda line: write(f"{line}\n"), stopped=lambda: False)
+    if result and result.why:
+        say(f"Job {namespace}/{name} failed: {result.why}")
+    return result.exit_code if result else _KILLED

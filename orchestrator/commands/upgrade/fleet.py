@@ -1,0 +1,50 @@
+"""`upgrade plan` for several clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator.cli import fleet
+from orchestrator.cli.options import Common
+from orchestrator.commands.upgrade.schema import FleetUpgradePlan, FleetUpgradeRow, UpgradePlan
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.fleet.model import FleetCluster
+from orchestrator.output.bodies import build
+
+
+def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
+    """Show what stands in the way of each cluster's upgrade, and exit with the highest code."""
+    rows = fleet.read_rows(clusters, _read, fleet.PROCESSES)
+    fleet.show_rows(common, FleetUpgradePlan, rows, ("CURRENT", "TARGET", "RESULT"), _cells)
+
+
+def _read(cluster: FleetCluster) -> FleetUpgradeRow:
+    result = fleet.repeat_for(cluster)
+    plan = result.document(UpgradePlan)
+    if plan is None:
+        return build(FleetUpgradeRow, cluster, result)
+
+    def checks(*severities: Severity) -> list[str]:
+        return sorted({each.check for each in plan.findings if each.severity in severities and not each.accepted})
+
+    return build(
+        FleetUpgradeRow,
+        cluster,
+        result,
+        plan,
+        error="",
+        target=plan.hops[-1].to if plan.hops else "",
+        blocking=checks(Severity.FORBIDDEN, Severity.ERROR) if result.exit_code else [],
+        warnings=checks(Severity.WARNING),
+    )
+
+
+def _cells(row: FleetUpgradeRow) -> tuple[str, str, str]:
+    parts = [f"managed by {row.managed_by}"] if row.managed_by else []
+    if row.blocking:
+        parts.append(f"blocked by {', '.join(row.blocking)}")
+    if not parts:
+        parts.append("ready" if row.target else "up to date")
+    if row.warnings and row.target:
+        parts.append(f"warnings: {', '.join(row.warnings)}")
+    return row.current, row.target or "-", "; ".join(parts)

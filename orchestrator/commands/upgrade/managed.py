@@ -1,0 +1,105 @@
+"""`upgrade plan` on a cluster that another tool upgrades: the checks that only need the API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.upgrade import schema
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.preflight import applications, cluster, settings
+from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_situation
+from orchestrator.engine.plan import Plan, PlanBuilder
+from orchestrator.errors import ApiError
+from orchestrator.kube import versions
+from orchestrator.kube.managed import managed_cluster
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Component, Stage, Version
+from orchestrator.maintenance.findings import Finding, Severity, finding_list, findings_text, worst_first
+from orchestrator.maintenance.rolling.command import read_safeguards
+from orchestrator.maintenance.rolling.plan import MaintenanceSteps
+from orchestrator.output.bodies import build
+from orchestrator.output.text import bullets
+
+_CHECKS = (cluster.nodes, cluster.pods, settings.apis, *applications.CHECKS)
+_NEED_HOSTS = (
+    "whether the new version is available",
+    "the control plane: etcd, certificates, flags and feature gates",
+    "the hosts: disk space, packages, the container runtime and the kubelet's configuration",
+    "extra nodes that a provider adds during its upgrade",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ApiOnlyPlan:
+    """What the API shows about an upgrade."""
+
+    managed_by: str
+    current: str
+    target: Version | None
+    findings: tuple[Finding, ...]
+    unchecked: tuple[str, ...]
+
+    def text(self, *, verbose: bool) -> str:
+        """Return the screen."""
+        target = f" for {versions.minor(self.target)}" if self.target else ""
+        found = findings_text(self.findings, (), verbose=verbose, can_accept=False) or "No problems were found."
+        heading = f"Checked through the API{target}; the cluster runs {self.current or 'an unknown version'}."
+        return "\n".join([heading, "", found, "", "Not checked:", *bullets(self.unchecked), ""])
+
+    def document(self) -> schema.UpgradePlan:
+        """Return the JSON document."""
+        hops = [schema.HopShape(f"v{versions.minor(self.target)}", workers=True)] if self.target else []
+        findings = finding_list(self.findings, ())
+        empty = {"strategy": "rolling", "strategy_why": "", "behind": [], "steps": []}
+        return build(schema.UpgradePlan, self, hops=hops, findings=findings, **empty)
+
+
+def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
+    """Check the version skew, removed APIs, and what draining all nodes would do."""
+    nodes = app.reader.nodes()
+    managed = managed_cluster(nodes)
+    managed_by = managed.name if managed else ""
+    reported = app.server_info().version()
+    current = versions.parse(reported)
+    if current is None:
+        return ApiOnlyPlan(managed_by, reported, None, (), ("anything: the API server's version is unknown",))
+    wanted = parse_target(options.to, current)
+    target = wanted if wanted.line >= current.line else None
+    findings, unchecked = list(_skew(nodes, current, target)), list(_NEED_HOSTS)
+    path = (Stage(target, workers=True),) if target else ()
+    try:
+        situation = read_situation(app, HostSurvey(nodes, {}, {}, {}), _drains(options, nodes), (), current, path)
+        situation = replace(situation, upgrading=tuple(node.name for node in nodes))
+        findings += (finding for check in _CHECKS for finding in check(situation))
+        findings += read_safeguards(app.reader, options.settings, nodes, max_unavailable=1).findings
+    except ApiError as err:
+        unchecked.insert(0, f"removed APIs, and what the drains would do: {err}")
+    return ApiOnlyPlan(managed_by, reported, target, worst_first(findings), tuple(unchecked))
+
+
+def _drains(options: UpgradeOptions, nodes: Sequence[Node]) -> Plan:
+    """Return a plan that drains all nodes in turn. It is only forecast, and never runs."""
+    builder = PlanBuilder()
+    steps = MaintenanceSteps(builder, (), options, "")
+    names = [node.name for node in nodes]
+    for first in range(0, len(names), options.max_unavailable):
+        wave = names[first : first + options.max_unavailable]
+        builder.wave(*(steps.out_of_service(name, lambda _: ()) for name in wave))
+    return builder.plan("upgrade", "upgrade")
+
+
+def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> Iterator[Finding]:
+    """Find kubelets that the API server does not support now, or would not support after its next minor version."""
+    parsed = ((node.name, versions.parse(node.kubelet_version)) for node in nodes)
+    kubelets = [Component("kubelet", name, version) for name, version in parsed if version]
+    servers = {"Skew": current}
+    if target and target.line > current.line:
+        servers["SkewOnTheWay"] = Version(current.major, current.minor + 1, 0)
+    for check, server in servers.items():
+        for found in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
+            text = f"an API server at {versions.minor(server)} does not support kubelet {found.part.version}"
+            remedy = f"first bring the node to {found.allowed}; see {versions.POLICY}"
+            kubelets.remove(found.part)
+            yield Finding(check, Severity.ERROR, found.part.node, text, remedy)

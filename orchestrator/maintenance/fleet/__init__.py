@@ -1,0 +1,1 @@
+"""Several clusters: the fleet file, and commands that run for each cluster."""

@@ -1,0 +1,23 @@
+"""Connect to the API of one cluster among many."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from orchestrator.cluster.connection import Connection, ConnectionSettings, DryRun
+from orchestrator.engine.events import NullSink
+from orchestrator.maintenance.fleet.model import FleetCluster
+
+
+@contextmanager
+def connected(cluster: FleetCluster, patience_s: float) -> Iterator[Connection]:
+    """Return a connection that only reads. It is closed afterwards, so that open files do not pile up."""
+    kubeconfig = str(cluster.kubeconfig) if cluster.kubeconfig else None
+    settings = ConnectionSettings(kubeconfig, cluster.context, dry_run=DryRun.CLIENT, patience_s=patience_s)
+    connection = Connection(settings, NullSink())
+    try:
+        yield connection
+    finally:
+        if connection.connected:
+            connection.session.close()

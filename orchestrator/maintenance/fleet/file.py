@@ -1,0 +1,170 @@
+"""Read a fleet file. `fleet.schema.json` of the package describes the same keys for editors.
+
+As in playbooks, values stay text, exactly as written: `1.30` is a version.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import yaml
+
+from orchestrator import suggest
+from orchestrator.engine import window
+from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.fleet.model import Fleet, FleetCluster, FleetStage, JobSettings
+from orchestrator.maintenance.in_cluster import pod
+from orchestrator.maintenance.playbooks.file import NAME
+from orchestrator.yaml_file import BOOLEANS, Mistake, compose, near, read_text
+
+TOP_KEYS = ("clusters", "stages", "jobs")
+CLUSTER_KEYS = ("context", "kubeconfig", "config", "vars", "window", "secret")
+STAGE_KEYS = ("name", "clusters", "parallel", "soak", "approval")
+JOB_KEYS = ("image", "namespace", "storage-class")
+#: A cluster's name becomes part of the names of its Job and its PVC, which have up to 63 characters.
+CLUSTER_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+MOST_PARALLEL = 100
+
+
+def read_fleet(path: Path) -> Fleet:
+    """Read and check a fleet file. The error lists each mistake with its line."""
+    remedy = f"for the format, see: {suggest.orchestrator('help fleets')}"
+    root, mistakes = compose(read_text(path, kind="fleet file", remedy=remedy))
+    fleet = Fleet({}) if mistakes else _FleetReader(path.absolute().parent, mistakes).fleet(root)
+    if mistakes:
+        raise BadUsage("\n".join(f"{path}:{line + 1}: {what}" for line, what in sorted(set(mistakes))), remedy=remedy)
+    return fleet
+
+
+class _FleetReader:
+    """Walks through the nodes and notes mistakes."""
+
+    def __init__(self, directory: Path, mistakes: list[Mistake]) -> None:
+        self._directory = directory
+        self._mistakes = mistakes
+
+    def fleet(self, root: yaml.Node | None) -> Fleet:
+        keys = self._mapping(root, "a fleet file", TOP_KEYS)
+        listed = keys.get("clusters")
+        if not isinstance(listed, yaml.MappingNode) or not listed.value:
+            self._report(listed or root, "`clusters` must have a line `NAME:` for each cluster")
+            return Fleet({})
+        lines = {self._text(key): key for key, _ in listed.value}
+        clusters = {self._text(key): self._cluster(key, value) for key, value in listed.value}
+        seen: dict[tuple[str, Path | None], str] = {}
+        for name, cluster in clusters.items():
+            if (first := seen.setdefault((cluster.context, cluster.kubeconfig), name)) != name:
+                self._report(lines[name], f"`{name}` has the same context as `{first}`")
+        stages = self._stages(keys["stages"], lines) if "stages" in keys else ()
+        return Fleet(clusters, stages, self._jobs(keys.get("jobs")))
+
+    def _cluster(self, key: yaml.Node, node: yaml.Node) -> FleetCluster:
+        name, keys = self._text(key), self._mapping(node, "a cluster", CLUSTER_KEYS)
+        if not CLUSTER_NAME.fullmatch(name):
+            rule = "use up to 40 lowercase letters, digits and dashes, and set `context` below it"
+            self._report(key, f"`{name}` is not a valid name for a cluster: {rule}")
+        variables = self._mapping(keys.get("vars"), "`vars`")
+        for variable in (each for each in variables if not NAME.fullmatch(each)):
+            self._report(variables[variable], f"`{variable}` is not a valid variable name: use letters, digits and _")
+        hours, secret = self._text(keys.get("window")), self._text(keys.get("secret"))
+        try:
+            if hours:
+                window.parse(hours)
+        except BadUsage as err:
+            self._report(keys["window"], str(err))
+        if secret and not pod.NAME.fullmatch(secret):  # not repeated here: it may be a secret
+            self._report(keys["secret"], "`secret` must be the name of a Secret")
+        return FleetCluster(
+            name,
+            self._text(keys.get("context")) or name,
+            self._path(keys.get("kubeconfig")),
+            self._path(keys.get("config")),
+            {variable: self._text(value) for variable, value in variables.items()},
+            hours,
+            secret or f"orchestrator-{name}",
+        )
+
+    def _stages(self, node: yaml.Node, clusters: Mapping[str, yaml.Node]) -> tuple[FleetStage, ...]:
+        if not isinstance(node, yaml.SequenceNode) or not node.value:
+            self._report(node, "`stages` must be a list, such as `- clusters: [staging]`")
+            return ()
+        stages: list[FleetStage] = []
+        stage_of: dict[str, str] = {}
+        for number, item in enumerate(node.value, start=1):
+            keys = self._mapping(item, "a stage", STAGE_KEYS)
+            name = self._text(keys.get("name")) or str(number)
+            if any(stage.name == name for stage in stages):
+                self._report(item, f"there is already a stage named `{name}`")
+            listed = keys.get("clusters")
+            members = listed.value if isinstance(listed, yaml.SequenceNode) else [listed] if listed else []
+            if not members:
+                self._report(item, "this stage has no `clusters`")
+            for member in members:
+                cluster = self._text(member)
+                if cluster not in clusters:
+                    self._report(member, f"`{cluster}` is not listed under `clusters`{near(cluster, clusters)}")
+                elif cluster in stage_of:
+                    self._report(member, f"`{cluster}` is already in stage {stage_of[cluster]}")
+                stage_of.setdefault(cluster, name)
+            stages.append(self._stage(name, tuple(map(self._text, members)), keys))
+        for cluster in clusters.keys() - stage_of.keys():
+            self._report(clusters[cluster], f"`{cluster}` is in no stage")
+        return tuple(stages)
+
+    def _stage(self, name: str, clusters: tuple[str, ...], keys: Mapping[str, yaml.Node]) -> FleetStage:
+        parallel, approval = self._text(keys.get("parallel")) or "1", self._text(keys.get("approval"))
+        if not re.fullmatch(r"[0-9]{1,3}", parallel) or not 1 <= int(parallel) <= MOST_PARALLEL:
+            self._report(keys["parallel"], f"`parallel` must be a number from 1 to {MOST_PARALLEL}")
+            parallel = "1"
+        if "approval" in keys and approval.lower() not in BOOLEANS:
+            self._report(keys["approval"], "`approval` must be true or false")
+        soak_s = 0.0
+        try:
+            if "soak" in keys:
+                soak_s = duration(self._text(keys["soak"]), "soak")
+        except BadUsage as err:
+            self._report(keys["soak"], f"{err}; {err.remedy}")
+        return FleetStage(name, clusters, int(parallel), soak_s, BOOLEANS.get(approval.lower(), False))
+
+    def _jobs(self, node: yaml.Node | None) -> JobSettings:
+        keys = self._mapping(node, "`jobs`", JOB_KEYS)
+        values = {key: self._text(value) for key, value in keys.items() if key in JOB_KEYS}
+        patterns = {"image": pod.IMAGE, "namespace": pod.LABEL, "storage-class": pod.NAME}
+        for key, value in values.items():
+            if not patterns[key].fullmatch(value):
+                self._report(keys[key], f"`{value}` is not a valid {key}")
+        return JobSettings(**{key.replace("-", "_"): value for key, value in values.items()})
+
+    def _path(self, node: yaml.Node | None) -> Path | None:
+        """Return an existing file. A relative path starts at the fleet file."""
+        if not (text := self._text(node)):
+            return None
+        path = self._directory / os.path.expanduser(text)  # noqa: PTH111  Path raises for an unknown user
+        if not os.path.isfile(path):  # noqa: PTH113  Path raises for a name that is too long
+            self._report(node, f"{path} does not exist")
+        return path
+
+    def _text(self, node: yaml.Node | None) -> str:
+        if isinstance(node, yaml.ScalarNode) and "\0" not in node.value:
+            return "" if node.tag.endswith(":null") else str(node.value).strip()
+        if node is not None:
+            self._report(node, "expected a single value")
+        return ""
+
+    def _mapping(self, node: yaml.Node | None, what: str, known: Sequence[str] = ()) -> dict[str, yaml.Node]:
+        if node is None or node.tag.endswith(":null"):
+            return {}
+        if not isinstance(node, yaml.MappingNode):
+            self._report(node, f"{what} must consist of lines such as `{known[0] if known else 'NAME'}: …`")
+            return {}
+        for key, _ in node.value:
+            if known and (name := self._text(key)) not in known:
+                self._report(key, f"unknown key `{name}`{near(name, known) or ': use ' + ', '.join(known)}")
+        return {self._text(key): value for key, value in node.value}
+
+    def _report(self, node: yaml.Node | None, why: str) -> None:
+        self._mistakes.append((node.start_mark.line if node else 0, why))

@@ -1,0 +1,55 @@
+"""The clusters of a fleet, and the stages in which a rollout reaches them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class FleetCluster:
+    """A cluster, and how commands reach it."""
+
+    name: str
+    context: str
+    kubeconfig: Path | None = None
+    config: Path | None = None  # its settings file
+    variables: Mapping[str, str] = field(default_factory=dict)
+    window: str = ""
+    secret: str = ""  # the Secret with its credentials, for Jobs
+
+    @property
+    def flags(self) -> list[str]:
+        """The flags that lead a command on this machine to the cluster."""
+        files = {"--kubeconfig": self.kubeconfig, "--config": self.config}
+        return [f"--context={self.context}", *(f"{flag}={path}" for flag, path in files.items() if path)]
+
+
+@dataclass(frozen=True, slots=True)
+class FleetStage:
+    """Clusters that are changed together."""
+
+    name: str
+    clusters: tuple[str, ...]
+    parallel: int = 1
+    soak_s: float = 0.0  # how long its clusters must be healthy afterwards
+    approval: bool = False  # somebody must approve its start
+
+
+@dataclass(frozen=True, slots=True)
+class JobSettings:
+    """How runs execute in a management cluster."""
+
+    image: str = ""
+    namespace: str = "orchestrator"
+    storage_class: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Fleet:
+    """The contents of a fleet file."""
+
+    clusters: Mapping[str, FleetCluster]
+    stages: tuple[FleetStage, ...] = ()
+    jobs: JobSettings = JobSettings()

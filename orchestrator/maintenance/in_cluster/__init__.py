@@ -1,0 +1,1 @@
+"""Runs that execute in a pod: for `schedule manifest`, and for rollouts with `--on`."""

@@ -1,0 +1,162 @@
+"""Jobs that run a playbook: their retry policy, their result, and their logs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.errors import ApiError, BadUsage, Interrupted
+from orchestrator.kube.objects import ApiObjects
+from orchestrator.maintenance.in_cluster.pod import CONTAINER
+
+#: The exit codes of a run that was told to stop or was killed, by SIGKILL or SIGTERM. It resumes in a new pod.
+KILLED = (Interrupted.exit_code, 137, 143)
+#: Stands for the exit code if the Job controller gave up.
+GAVE_UP = 1
+#: How often a pod may be killed, as for lack of memory. Drains and preemptions do not count.
+_BACKOFF_LIMIT = 6
+#: Source: Kubernetes, `pkg/controller/job/pod_failure_policy.go`: the message of the Job's condition.
+_EXIT_CODE = re.compile(r"failed with exit code (\d+)")
+#: How a line begins that says why a pod does not start.
+POD_NOTE = "waiting for the pod: "
+POLL_S = 2.0
+#: How long the API may be down before the watching stops. The Job continues anyway.
+OUTAGE_S = 900.0
+
+
+def job_spec(pod: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the spec of a Job whose run resumes if its pod is killed or drained, and is not retried if it fails."""
+    # Source: Kubernetes, "Jobs": the first matching rule counts, and exit code 0 never matches.
+    failed = {"containerName": CONTAINER, "operator": "NotIn", "values": list(KILLED)}
+    rules = [
+        {"action": "FailJob", "onExitCodes": failed},
+        {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]},
+    ]
+    return {
+        "backoffLimit": _BACKOFF_LIMIT,
+        "podFailurePolicy": {"rules": rules},
+        "podReplacementPolicy": "Failed",  # never two pods at a time
+        "template": {
+            "metadata": {"annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}},
+            "spec": pod,
+        },
+    }
+
+
+@dataclass(frozen=True, slots=True)
+class JobResult:
+    """How a Job ended."""
+
+    exit_code: int
+    why: str = ""  # why the Job controller gave up
+
+
+def job_result(job: Mapping[str, Any]) -> JobResult | None:
+    """Return how a Job ended; None if it has not. Its pods are not needed for this, since they may be deleted."""
+    for condition in job.get("status", {}).get("conditions") or ():
+        if condition["status"] == "True" and condition["type"] == "Complete":
+            return JobResult(0)
+        if condition["status"] == "True" and condition["type"] == "Failed":
+            message = condition.get("message", "")
+            code = _EXIT_CODE.search(message)
+            return JobResult(int(code[1])) if code else JobResult(GAVE_UP, message)
+    return None
+
+
+class Jobs:
+    """The Jobs of one namespace."""
+
+    def __init__(self, cluster: Connection, namespace: str) -> None:
+        self.namespace = namespace
+        self.objects = ApiObjects(cluster.session, cluster.clock, cluster.sink)
+        self.core = f"/api/v1/namespaces/{quote(namespace, safe='')}"
+        self.path = f"/apis/batch/v1/namespaces/{quote(namespace, safe='')}/jobs"
+        self._cluster = cluster
+
+    def read(self, name: str) -> dict[str, Any] | None:
+        """Return a Job; None if there is none."""
+        return self.objects.found(f"{self.path}/{quote(name, safe='')}")
+
+    def remove(self, job: Mapping[str, Any]) -> None:
+        """Delete a Job and its pods."""
+        self.objects.remove(f"{self.path}/{job['metadata']['name']}", job["metadata"]["uid"])
+
+    def follow(self, name: str, show: Callable[[str], None], stopped: Callable[[], bool]) -> JobResult | None:
+        """Show the lines of a Job's pods until it has ended. Return None if `stopped` came first."""
+        clock, logs = self._cluster.clock, _PodLogs(self, show)
+        answered_at = clock.now()
+        while not stopped():
+            try:
+                job = self.read(name)
+                if job is None:
+                    raise BadUsage(
+                        f"Job {self.namespace}/{name} does not exist", remedy="check the context and the namespace"
+                    )
+                logs.show_new(job)
+            except ApiError as err:
+                # A server that is starting may deny a request, until it has loaded its roles.
+                if clock.now() - answered_at > OUTAGE_S or not (err.retryable or logs.is_outage):
+                    raise
+                logs.report_outage(err)
+            else:
+                answered_at = clock.now()
+                if result := job_result(job):
+                    return result
+            clock.sleep(POLL_S)
+        return None
+
+
+class _PodLogs:
+    """Shows each line of a Job's pods once, and why a pod does not start."""
+
+    def __init__(self, jobs: Jobs, show: Callable[[str], None]) -> None:
+        self._jobs = jobs
+        self._show = show
+        self._shown_until: dict[str, str] = {}  # pod -> the timestamp of its last line
+        self._last_note = ""
+        self.is_outage = False
+
+    def report_outage(self, err: ApiError) -> None:
+        if not self.is_outage:
+            self._show(f"the Job continues, but its output is delayed: {err}")
+        self.is_outage = True
+
+    def show_new(self, job: Mapping[str, Any]) -> None:
+        selector = f"batch.kubernetes.io/controller-uid={job['metadata']['uid']}"
+        pods = self._jobs.objects.listed(f"{self._jobs.core}/pods", selector)
+        self.is_outage = False
+        if not pods:
+            self._note(self._jobs.objects.warning(self._jobs.namespace, job["metadata"]["uid"]))
+        for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"]):
+            if pod["status"].get("phase") == "Pending":
+                self._note(_why_pending(pod))
+                continue
+            with suppress(ApiError):  # its node is down
+                self._show_lines(pod["metadata"]["name"])
+
+    def _note(self, why: str) -> None:
+        if why and why != self._last_note:
+            self._show(f"{POD_NOTE}{why}")
+            self._last_note = why
+
+    def _show_lines(self, pod: str) -> None:
+        # Source: the kubelet writes timestamps with all nine digits, so they sort as text. `sinceTime` has seconds.
+        last = self._shown_until.get(pod, "")
+        query = {"container": CONTAINER, "timestamps": "true", **({"sinceTime": last} if last else {})}
+        for line in self._jobs.objects.text(f"{self._jobs.core}/pods/{pod}/log", query).splitlines():
+            at, _, text = line.partition(" ")
+            if at[:1].isdigit() and at > last:
+                self._show(text)
+                self._shown_until[pod] = at
+
+
+def _why_pending(pod: Mapping[str, Any]) -> str:
+    status = pod["status"]
+    waiting = (each["state"].get("waiting", {}) for each in status.get("containerStatuses") or ())
+    unscheduled = (each for each in status.get("conditions") or () if each["type"] == "PodScheduled")
+    return next((each["message"] for each in (*waiting, *unscheduled) if each.get("message")), "")

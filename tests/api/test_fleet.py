@@ -1,0 +1,175 @@
+"""Several contexts, rollouts, Jobs and detached runs, against real API servers."""
+
+import json
+import os
+import re
+import signal
+
+import pytest
+
+from lab.api.client import Client
+from tests.api.fleets import CORE, JOBS, PodRunner, secret, states, write_kubeconfig, write_yaml
+from tests.conftest import control_plane
+
+pytestmark = pytest.mark.api
+
+
+@pytest.fixture(scope="module")
+def other(tmp_path_factory):
+    with control_plane(tmp_path_factory.mktemp("other")) as made:
+        yield made
+
+
+@pytest.fixture
+def fleet(orchestrator, plane, other, tmp_path):
+    """The command with the contexts `staging`, `prod`, and `denied`, whose token is wrong."""
+    denied = tmp_path / "denied"
+    denied.write_text(other.kubeconfig.read_text().replace(other.token("operator"), "wrong"))
+    contexts = {"staging": plane.kubeconfig, "prod": other.kubeconfig, "denied": denied}
+    orchestrator.kubeconfig = write_kubeconfig(tmp_path / "kubeconfig", **contexts)
+    return orchestrator
+
+
+def test_status_has_a_row_for_each_cluster_and_the_highest_exit_code(world, fleet, tmp_path):
+    settings = write_yaml(tmp_path / "prod.yaml", **{"health-checks": [{"name": "db", "command": "false"}]})
+    file = write_yaml(tmp_path / "fleet.yaml", clusters={"staging": None, "prod": {"config": settings}})
+
+    rows = fleet.json("status", "--contexts", "*ing,denied,typo", code=12)["clusters"]
+    checked = fleet("status", "--fleet", file, "--check", code=20)
+
+    assert [(row["name"], row["exitCode"], bool(row["error"])) for row in rows] == [
+        ("staging", 0, False), ("denied", 12, True), ("typo", 2, True),
+    ]  # fmt: skip
+    assert re.search(r"\nstaging +v\S+ +2/2 +ok\nprod +v\S+ +2/2 +health check failing \(db\)\n", checked.stdout)
+
+
+def test_upgrade_plan_checks_a_managed_cluster_through_its_api(world, fleet):
+    world.deploy("db", 1, budget={"minAvailable": 1})
+    label = "eks.amazonaws.com/nodegroup"
+    world.client.patch("/api/v1/nodes/n1", {"metadata": {"labels": {label: "workers"}}})
+    try:
+        single = fleet("upgrade", "plan", code=20)
+        managed, denied = fleet.json("upgrade", "plan", "--contexts", "staging,denied", code=20)["clusters"]
+    finally:
+        world.client.patch("/api/v1/nodes/n1", {"metadata": {"labels": {label: None}}})
+
+    assert all(text in single.stdout for text in ("default/db", "Not checked:"))
+    assert "aws eks update-cluster-version" in single.stderr
+    assert ("EKS" in managed["managedBy"], managed["blocking"], managed["error"]) == (True, ["ApplicationsAtRisk"], "")
+    assert (denied["exitCode"], bool(denied["error"])) == (12, True)
+
+
+@pytest.mark.usefixtures("despite_never")
+def test_detached_playbook_shows_its_progress_to_everyone_and_can_be_followed(world, orchestrator, tmp_path):
+    world.deploy("db", 1, budget={"minAvailable": 1})
+    playbook = write_yaml(tmp_path / "night.yaml", steps=[{"drain": "n1"}, {"uncordon": "n1"}])
+
+    started = orchestrator("play", playbook, "--yes", "--detach", "--owner", "ops@jump")  # returns at end of output
+
+    pid = int(started.stdout.split()[-1])
+    try:
+        assert os.getsid(pid) == pid
+        world.until("the progress", lambda: "node 1 of 1" in str(world.lease()))
+        assert "drain n1 by ops@jump: node 1 of 1" in orchestrator("status").stdout
+        following = orchestrator.start("runs", "follow", "last")
+        world.client.delete(["/apis/policy/v1/namespaces/default/poddisruptionbudgets/db"])
+        assert following.wait(300) == 0
+    except BaseException:
+        os.kill(pid, signal.SIGKILL)
+        raise
+    assert "node/n1 uncordoned" in (tmp_path / "stdout").read_text()
+
+
+def test_detached_command_that_is_refused_exits_as_usual(world, orchestrator):
+    assert "n9" in orchestrator("drain", "n9", "--detach", code=2).stderr
+
+
+def test_commands_of_a_playbook_get_its_settings_file(world, orchestrator, tmp_path):
+    settings = write_yaml(tmp_path / "settings.yaml", **{"health-checks": [{"name": "db", "command": "false"}]})
+    playbook = write_yaml(tmp_path / "check.yaml", steps=[{"status": {"check": True}}])
+
+    assert "health check failing" in orchestrator("play", playbook, "--yes", "--config", settings, code=11).stderr
+
+
+def logging_playbook(directory, script=""):
+    """Appends the cluster's name to the file `log`, runs `script`, and fails while the file `broken` exists."""
+    lines = f"cd {directory}; echo $who >> log; {script or 'true'}; test ! -e broken"
+    return write_yaml(directory / "book.yaml", vars={"who": ""}, steps=[{"run": lines}])
+
+
+def test_rollout_stops_at_a_failure_and_at_an_approval_and_is_finished_by_the_same_command(world, fleet, tmp_path):
+    clusters = {name: {"vars": {"who": name}} for name in ("staging", "prod")}
+    stages = [{"clusters": ["staging"]}, {"name": "last", "clusters": ["prod"], "approval": True}]
+    file = write_yaml(tmp_path / "fleet.yaml", clusters=clusters, stages=stages)
+    play, broken = ("play", logging_playbook(tmp_path), "--fleet", file, "--yes"), tmp_path / "broken"
+
+    broken.touch()
+    assert "--retry staging" in fleet(*play, code=11).stderr
+    broken.unlink()
+    assert states(fleet.json(*play, code=11)) == {"staging": "failed", "prod": "pending"}
+    assert "--approve last" in fleet(*play, "--retry", "staging", code=4).stderr
+    run = fleet.json(*play, "--approve", "last")["run"]
+    fleet("resume", run)
+
+    assert (tmp_path / "log").read_text().split() == ["staging", "staging", "prod"]
+    report = fleet.json("runs", "show", run)["run"]
+    assert (report["state"], [(each["context"], each["state"]) for each in report["runs"]]) == (
+        "finished",
+        [("staging", "finished"), ("prod", "finished")],
+    )
+
+
+def test_no_cluster_is_touched_if_a_later_one_cannot_be_planned(world, fleet, tmp_path):
+    clusters = {
+        "staging": {"vars": {"node": "n1"}},
+        "prod": {"vars": {"node": "n9"}},
+        "denied": {"vars": {"node": "n1"}},
+    }
+    file = write_yaml(tmp_path / "fleet.yaml", clusters=clusters, stages=[{"clusters": [name]} for name in clusters])
+    playbook = write_yaml(tmp_path / "book.yaml", vars={"node": ""}, steps=[{"cordon": "${node}"}])
+
+    refused = fleet("play", playbook, "--fleet", file, "--yes", code=20)
+
+    assert ("cannot plan prod, denied" in refused.stderr, world.cordoned("n1")) == (True, False)
+
+
+@pytest.fixture
+def pods(other, tmp_path):
+    """`prod` is the management cluster."""
+    with Client(other) as client, PodRunner(client, tmp_path / "pods", os.environ["PATH"]) as runner:
+        runner.client = client
+        yield runner
+        client.ask("DELETE", f"{CORE}/secrets")
+
+
+def as_job(directory, cluster, script=""):
+    clusters, jobs = {cluster: {"vars": {"who": cluster}}}, {"image": "registry.example.com/orchestrator"}
+    file = write_yaml(directory / "fleet.yaml", clusters=clusters, stages=[{"clusters": cluster}], jobs=jobs)
+    return "play", logging_playbook(directory, script), "--fleet", file, "--on", "prod", "--yes"
+
+
+def test_job_resumes_after_a_kill_and_is_not_retried_after_a_failure(world, fleet, plane, pods, tmp_path):
+    pods.client.create(secret("orchestrator-staging", kubeconfig=plane.kubeconfig.read_text()))
+    play = as_job(tmp_path, "staging", "if [ ! -e killed ]; then touch killed broken; kill -9 $PPID; fi")
+
+    failed = fleet.json(*play, code=11)
+    fleet("runs", "follow", failed["clusters"][0]["run"], "--context", "prod", code=11)
+    (tmp_path / "broken").unlink()
+    fleet(*play, code=11)
+    fleet(*play, "--retry", "staging")
+
+    assert [process.returncode for process in pods.runs] == [-9, 11, 0], pods.output()
+    assert len(list((tmp_path / "pods/orchestrator-staging/orchestrator/runs").iterdir())) == 1
+    [job] = pods.client.get(JOBS)["items"]
+    assert job["spec"]["podReplacementPolicy"] == "Failed"
+    assert plane.token("operator") not in json.dumps(job)
+
+
+def test_cluster_cannot_manage_itself_even_through_a_wrong_secret(world, fleet, other, pods, tmp_path):
+    pods.client.create(secret("orchestrator-staging", kubeconfig=other.kubeconfig.read_text()))
+
+    assert "is the management cluster" in fleet(*as_job(tmp_path, "prod"), code=20).stderr
+    fleet(*as_job(tmp_path, "staging"), code=20)
+
+    assert "is not the cluster that the rollout knows as staging" in pods.output()
+    assert not (tmp_path / "log").exists()
