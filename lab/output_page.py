@@ -78,7 +78,8 @@ def _section(shape: type[Shape], example: str) -> str:
 
 def _fields(shape: type[Shape]) -> Iterator[tuple[str, str, str]]:
     """Return the name, the type and the meaning of each field."""
-    meanings = _comments(Document) | _comments(shape)
+    parents = (each for each in reversed(shape.__mro__) if issubclass(each, Shape))
+    meanings = {name: text for each in parents for name, text in _comments(each).items()}
     for field in msgspec.structs.fields(shape):
         yield field.encode_name, _words(field.type), meanings[field.name]
 

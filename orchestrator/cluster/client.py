@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import os
 import platform
 import tempfile
 import threading
@@ -28,6 +26,7 @@ from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiNotFound, BadUsage
 from orchestrator.kube.addons import KubeAddons
 from orchestrator.kube.cluster import ApiReader, ApiWriter
+from orchestrator.kube.kubeconfig import selecting
 from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node, WebAnswer
 from orchestrator.kube.objects import ApiObjects
@@ -152,14 +151,12 @@ class ReadClient(KubeMaintenance, KubeAddons):
         return web.read(url, self._clock.wall())
 
     def run_check(self, command: str, directory: str) -> Completed:
-        # Source: kubectl, "Merging kubeconfig files": the first file that sets `current-context` wins.
-        choice = self._session.choice
         with tempfile.NamedTemporaryFile("w", prefix="orchestrator-context-") as context:
-            json.dump({"apiVersion": "v1", "kind": "Config", "current-context": choice.context}, context)
+            content, kubeconfig = selecting(self._session.choice, Path(context.name))
+            context.write(content)
             context.flush()
-            files = [context.name, *(str(file.absolute()) for file in choice.files)] if choice.files else []
             check = script(__file__, "run_check.sh")
-            argv = invocation(check, directory=directory, kubeconfig=os.pathsep.join(files), command=command)
+            argv = invocation(check, directory=directory, kubeconfig=kubeconfig, command=command)
             return this_machine(self._clock).run(argv, timeout_s=CHECK_S, sudo=False)
 
     def layout(self, node: str) -> HostLayout:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import difflib
+import json
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -80,6 +81,14 @@ def again(choice: Choice) -> Choice:
     existing = _read(choice.files)
     known = _contexts(existing.values())
     return _chosen(existing, choice.context, known[choice.context]) if choice.context in known else choice
+
+
+def selecting(choice: Choice, file: Path) -> tuple[str, str]:
+    """Return the content of `file`, and the value of KUBECONFIG, with which other programs use this context."""
+    # Source: kubectl, "Merging kubeconfig files": the first file that sets `current-context` wins.
+    content = json.dumps({"apiVersion": "v1", "kind": "Config", "current-context": choice.context})
+    paths = [file, *(each.absolute() for each in choice.files)] if choice.files else []
+    return content, os.pathsep.join(map(str, paths))
 
 
 def reaching(files: Sequence[str], context: str) -> str:

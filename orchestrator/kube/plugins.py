@@ -11,6 +11,7 @@ import os
 import re
 import subprocess
 import sys
+import threading
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -28,6 +29,7 @@ _VERSIONS = (f"{_GROUP}/v1", f"{_GROUP}/v1beta1")
 #: The extension of a cluster that is passed to plugins.
 _EXTENSION = f"{_GROUP}/exec"
 #: Environment variables whose values must not be shown.
+_LOGINS: dict[tuple[str, ...], threading.Lock] = {}
 _SECRET = re.compile("secret|token|passw|key|credential", re.IGNORECASE)
 _TERMINAL = "run the command in a terminal, or log in from one first"
 
@@ -60,14 +62,17 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
     )
     # On a terminal, the user sees the plugin's output immediately, such as a login code. Otherwise errors quote it.
     attended = os.isatty(2) or interactive
+    # Contexts often share a login, which only works for one process at a time (int128/kubelogin#389).
+    same_login = _LOGINS.setdefault((plugin.command, *plugin.args), threading.Lock())
     try:
-        done = child_process.run(
-            [plugin.command, *plugin.args],
-            env=environ,
-            stdin=None if interactive else subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=None if attended else subprocess.PIPE,
-        )
+        with same_login:
+            done = child_process.run(
+                [plugin.command, *plugin.args],
+                env=environ,
+                stdin=None if interactive else subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=None if attended else subprocess.PIPE,
+            )
     except (OSError, ValueError) as err:
         why = (isinstance(err, OSError) and err.strerror) or "its kubeconfig entry contains invalid characters"
         raise _failed(context, f"{plugin.command}: {why}", plugin.install_hint) from err

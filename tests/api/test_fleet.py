@@ -93,15 +93,18 @@ def test_commands_of_a_playbook_get_its_settings_file(world, orchestrator, tmp_p
 
 def logging_playbook(directory, script=""):
     """Appends the cluster's name to the file `log`, runs `script`, and fails while the file `broken` exists."""
-    lines = f"cd {directory}; echo $who >> log; {script or 'true'}; test ! -e broken"
+    lines = f"cd {directory}; echo $who >> log; {script or 'true'}; test ! -e broken || exit 4"
     return write_yaml(directory / "book.yaml", vars={"who": ""}, steps=[{"run": lines}])
 
 
-def test_rollout_stops_at_a_failure_and_at_an_approval_and_is_finished_by_the_same_command(world, fleet, tmp_path):
+def test_rollout_stops_at_a_failure_and_at_an_approval_and_is_finished_by_the_same_command(
+    world, fleet, plane, tmp_path
+):
     clusters = {name: {"vars": {"who": name}} for name in ("staging", "prod")}
     stages = [{"clusters": ["staging"]}, {"name": "last", "clusters": ["prod"], "approval": True}]
     file = write_yaml(tmp_path / "fleet.yaml", clusters=clusters, stages=stages)
-    play, broken = ("play", logging_playbook(tmp_path), "--fleet", file, "--yes"), tmp_path / "broken"
+    playbook = logging_playbook(tmp_path, f"{plane.kubectl} config current-context >> contexts")
+    play, broken = ("play", playbook, "--fleet", file, "--yes"), tmp_path / "broken"
 
     broken.touch()
     assert "--retry staging" in fleet(*play, code=11).stderr
@@ -112,6 +115,7 @@ def test_rollout_stops_at_a_failure_and_at_an_approval_and_is_finished_by_the_sa
     fleet("resume", run)
 
     assert (tmp_path / "log").read_text().split() == ["staging", "staging", "prod"]
+    assert (tmp_path / "contexts").read_text() == (tmp_path / "log").read_text()
     report = fleet.json("runs", "show", run)["run"]
     assert (report["state"], [(each["context"], each["state"]) for each in report["runs"]]) == (
         "finished",
@@ -131,6 +135,15 @@ def test_no_cluster_is_touched_if_a_later_one_cannot_be_planned(world, fleet, tm
     refused = fleet("play", playbook, "--fleet", file, "--yes", code=20)
 
     assert ("cannot plan prod, denied" in refused.stderr, world.cordoned("n1")) == (True, False)
+
+
+def test_two_names_for_one_cluster_are_refused(world, fleet, plane, tmp_path):
+    clusters = {"staging": None, "copy": {"context": "lab-api", "kubeconfig": str(plane.kubeconfig)}}
+    file = write_yaml(tmp_path / "fleet.yaml", clusters=clusters, stages=[{"clusters": list(clusters)}])
+
+    refused = fleet("play", logging_playbook(tmp_path), "--fleet", file, "-e", "who=any", "--yes", code=20)
+
+    assert "staging and copy are the same cluster" in refused.stderr
 
 
 @pytest.fixture

@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 
 def as_job(directory, playbook, image):
-    fleet = {"clusters": {"target": None}, "stages": [{"clusters": "target"}], "jobs": {"image": image}}
+    jobs = {"image": image, "storage-class": "local"}
+    fleet = {"clusters": {"target": None}, "stages": [{"clusters": "target"}], "jobs": jobs}
     return "play", playbook, "--fleet", write_yaml(directory / "fleet.yaml", **fleet), "--on", "management", "--yes"
 
 
@@ -113,6 +114,7 @@ def test_real_pod_resumes_its_run_after_an_eviction(tmp_path):
         site.real.kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
         site.access.ssh(worker, "mkdir /var/runs")
         volume = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Gi"}, "local": {"path": "/var/runs"}}
+        volume["storageClassName"] = "local"
         volume["nodeAffinity"] = {"required": {"nodeSelectorTerms": [on_node(worker)]}}
         jobs.create(
             secret(

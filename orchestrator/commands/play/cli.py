@@ -178,6 +178,8 @@ def _play(
     member.check_identity(app)
     commands = {number: _command(app, known, known.tasks[number - 1], each) for number, each in words.items()}
     title = f"play {known.name or path.stem}"
+    if common.dry_run is DryRunChoice.NONE:
+        known = replace(known, variables={**member.script_variables(app), **known.variables})
     plan = plan_of(known, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
         _dry_run_steps(path, known, commands, quiet=False)

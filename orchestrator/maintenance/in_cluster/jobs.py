@@ -15,7 +15,8 @@ from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.in_cluster.pod import CONTAINER
 
 #: The exit codes of a run that was told to stop or was killed, by SIGKILL or SIGTERM. It resumes in a new pod.
-KILLED = (Interrupted.exit_code, 137, 143)
+#: Source: containerd's CRI plugin reports 128 if a container could not start, and 255 after its node has restarted.
+KILLED = (128, Interrupted.exit_code, 137, 143, 255)
 #: Stands for the exit code if the Job controller gave up.
 GAVE_UP = 1
 #: How often a pod may be killed, as for lack of memory. Drains and preemptions do not count.

@@ -66,10 +66,12 @@ class _Task(RunOnce):
     def _run_here(self, argv: Sequence[str], step: Step[Any], run: StepContext, what: str) -> None:
         """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on."""
         own = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
-        reads_report = isinstance(step.params, RunShell.Params)
-        env = {**environment(step.params.variables, "ok", run=run.run, reads_report=reads_report), **own}
+        is_script = isinstance(step.params, RunShell.Params)
+        env = {**environment(step.params.variables, "ok", run=run.run, reads_report=is_script), **own}
         with program_output(quiet=self.tools.quiet) as output:
-            check_exit(_wait(argv, env, run, output), what, run)
+            # A rollout resumes a paused run by itself. And programs such as wget exit with 4 if they fail.
+            may_pause = not (is_script and runs.rollout_member()[0])
+            check_exit(_wait(argv, env, run, output), what, run, may_pause=may_pause)
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
         return "finished"
@@ -197,9 +199,9 @@ def environment(
     return {**os.environ, **variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", **only_ours}
 
 
-def check_exit(code: int, what: str, run: StepContext) -> None:
+def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True) -> None:
     """Raise the error that corresponds to a program's exit code."""
-    if code == Paused.exit_code:
+    if code == Paused.exit_code and may_pause:
         raise Paused(f"{what} paused", remedy="resume the playbook when you are ready")
     if run.stopping() and code:
         raise Interrupted(f"{what} was stopped", remedy="resume the playbook when you are ready")

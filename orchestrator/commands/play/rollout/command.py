@@ -87,7 +87,7 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
     path = playbooks.playbook_path(playbook).resolve()
     # A built-in playbook has another path after each installation.
     name = playbook if playbook in playbooks.shipped() and not Path(playbook).is_file() else str(path)
-    clusters, commands = prepare.read_clusters(path, fleet, variables)
+    clusters, commands = prepare.read_clusters(path, fleet, variables, request.on)
     assignments = [f"{key}={value}" for key, value in variables.items()]
     line = command_line.process.line
     options = {
@@ -137,14 +137,15 @@ class _RolloutCall:
         standing = Standing(
             {name: finished.get(name) or found.get(name, ClusterRun()) for name in self.rollout.clusters}
         )
-        self._plan([name for name, run in standing.runs.items() if run.state is RunState.PENDING], verbose=True)
+        pending = [name for name, run in standing.runs.items() if run.state is RunState.PENDING]
+        prepare.refuse_duplicates(self._plan(pending, verbose=True))
         say(output.plan_text(self.rollout, risks))
         is_done = all(name in records and records[name].soaked for name in self.rollout.clusters)
         self._show(standing, None, "finished" if is_done else "needed")
         return 0 if is_done else WORK_NEEDED
 
     def plan_new_clusters(self, file: RecordFile, risks: str) -> None:
-        """Plan the clusters that the rollout does not know yet, and ask for confirmation."""
+        """Plan the clusters that the rollout does not know yet or that have changed, and ask for confirmation."""
         record = file.record
         begun = [name for name, each in record.clusters.items() if each.started and not each.finished]
         if record.on != self.rollout.on and begun:
@@ -152,19 +153,26 @@ class _RolloutCall:
             raise Refused(
                 f"the run of {begun[0]} was started {how}, and its journal is there", remedy=f"continue {how}"
             )
-        new = [name for name in self.rollout.clusters if name not in record.clusters]
+        planned = {
+            name: known.identity
+            for name, cluster in self.rollout.clusters.items()
+            if (known := record.clusters.get(name)) and (known.started or known.planned == cluster.digest)
+        }
+        new = [name for name in self.rollout.clusters if name not in planned]
         if new and not self.common.yes and not attended():
             raise Refused(
                 f"{self.rollout.title}: confirmation is required, but there is no terminal to ask on",
                 remedy="pass --yes, or --dry-run to see what would be done",
             )
         identities = self._plan(new, verbose=self.common.verbose)
+        prepare.refuse_duplicates(planned | identities)
         if new and not (self.request.quiet and self.common.yes):
             say(output.plan_text(self.rollout, risks))
         if new and not self.common.yes and not ask_to_proceed():
             raise Refused(f"{self.rollout.title}: not confirmed; nothing was changed", remedy="answer y, or pass --yes")
         record.on = self.rollout.on
-        record.clusters |= {name: ClusterRecord(identity=identity) for name, identity in identities.items()}
+        for name, identity in identities.items():
+            record.clusters[name] = ClusterRecord(identity=identity, planned=self.rollout.clusters[name].digest)
         for stage in (each for each in self.rollout.stages if each.name in (self.request.approve)):
             for name in stage.clusters:
                 record.clusters[name].approved_by = record.clusters[name].approved_by or self._owner

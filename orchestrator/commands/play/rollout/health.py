@@ -14,6 +14,8 @@ from orchestrator.text import names
 
 #: Long enough for a restart of the API server, which should not restart a soak of several days.
 PATIENCE_S = 60.0
+#: A node may take this long to become Ready after an autoscaler has added it.
+_JOINING_S = 900.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +35,8 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
     """Read the nodes, and run the cluster's health checks."""
     try:
         with connected(cluster.entry, PATIENCE_S) as connection:
-            nodes = connection.read_only.nodes()
+            joined_by = connection.clock.wall() - _JOINING_S
+            nodes = [node for node in connection.read_only.nodes() if node.created < joined_by]
             results = first_results(connection.read_only, cluster.checks)
     except OrchestratorError as err:
         return HealthSample(errors=(str(err),))

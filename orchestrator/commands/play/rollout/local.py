@@ -58,13 +58,14 @@ class LocalExecutor:
             lines, passed_on = _LineReader(output.fileno(), show), False
             child: ChildProcess[Any]
             with ChildProcess(argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as child:
+                missed_signal = stop.soft  # otherwise, Ctrl-C reaches it through the terminal
                 while child.returncode is None:
+                    if (missed_signal or stop.terminated) and not passed_on:
+                        child.stop()
+                        passed_on = True
                     with suppress(subprocess.TimeoutExpired):
                         child.wait(_POLL_S)
                     lines.show_new()
-                    if stop.terminated and not passed_on:  # Ctrl-C reaches it through the terminal
-                        child.stop()
-                        passed_on = True
             return child.returncode
 
 

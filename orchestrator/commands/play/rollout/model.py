@@ -60,6 +60,7 @@ class RolloutCluster:
     variables: Mapping[str, str]
     window: str  # its own, or else the playbook's
     checks: tuple[HealthCheck, ...]
+    digest: str = ""  # changes if the cluster has to be planned and approved again
 
     @property
     def name(self) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -27,9 +29,12 @@ from orchestrator.yaml_file import near, read_text
 CommandLines = list[tuple[str, ...]]
 
 
-def read_clusters(path: Path, fleet: Fleet, given: Mapping[str, str]) -> tuple[dict[str, RolloutCluster], CommandLines]:
+def read_clusters(
+    path: Path, fleet: Fleet, given: Mapping[str, str], on: str
+) -> tuple[dict[str, RolloutCluster], CommandLines]:
     """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps."""
-    declared = parse(read_text(path, kind="playbook", remedy="check its path"), {}, path)[0].variables
+    text = read_text(path, kind="playbook", remedy="check its path")
+    declared = parse(text, {}, path)[0].variables
     # One fleet file serves several playbooks, so this is not an error.
     for name in sorted({name for each in fleet.clusters.values() for name in each.variables} - declared.keys()):
         if similar := near(name, declared):
@@ -44,7 +49,9 @@ def read_clusters(path: Path, fleet: Fleet, given: Mapping[str, str]) -> tuple[d
             raise
         commands.update(words.values())
         checks = roll_settings_of(entry.config).overridden_by(playbook.settings).enabled_checks
-        clusters[name] = RolloutCluster(entry, variables, entry.window or playbook.window, checks)
+        planned = json.dumps([text, variables, entry.context, on], sort_keys=True)
+        digest = hashlib.sha256(planned.encode()).hexdigest()
+        clusters[name] = RolloutCluster(entry, variables, entry.window or playbook.window, checks, digest)
     if any(word.startswith("--pause-after") for words in commands for word in words):
         raise BadUsage(
             f"{path}: a rollout cannot use `pause-after`, because its next call would resume the run",
@@ -101,3 +108,14 @@ def plan_clusters(
         remedy = "fix that, or remove the cluster from the fleet file"
         raise Refused("\n".join([summary, *details]), remedy=remedy)
     return {each.item: each.value or "" for each in outcomes}
+
+
+def refuse_duplicates(identities: Mapping[str, str]) -> None:
+    """Refuse two names for one cluster: a copied context could make production a part of the first stage."""
+    first_names: dict[str, str] = {}
+    for name, identity in identities.items():
+        if (first := first_names.setdefault(identity, name)) != name:
+            raise Refused(
+                f"{first} and {name} are the same cluster, or one was restored from a snapshot of the other",
+                remedy="check their contexts; put copies of a cluster into separate fleet files",
+            )

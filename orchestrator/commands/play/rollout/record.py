@@ -32,7 +32,9 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
 
     identity: str  # the UID of its namespace kube-system
     approved_by: str = ""
-    started: bool = False
+    planned: str = ""  # the digest of what was planned
+    started: bool = False  # its run may exist
+    begun: bool = False  # its run was seen, which has ended the soak of the earlier stages
     known: list[str] = []  # what was unhealthy before it started, and has not recovered since
     refused: str = ""  # why its last start was refused
     finished: bool = False
@@ -53,7 +55,7 @@ class RecordFile:
     """A rollout's record, and its file."""
 
     def __init__(self, key: str) -> None:
-        self._path = _directory(key) / "rollout.json"
+        self._path = rollout_directory(key) / "rollout.json"
         self._mutex = threading.Lock()
         try:
             self.record = decoder(RolloutRecord).decode(self._path.read_bytes())
@@ -65,16 +67,18 @@ class RecordFile:
 
     def save(self) -> None:
         """Write the record to disk. Thread-safe."""
-        with self._mutex, _writable():
+        with self._mutex, writable():
             replace_file(self._path, msgspec.json.encode(self.record))
 
 
-def _directory(key: str) -> Path:
+def rollout_directory(key: str) -> Path:
+    """Return the directory of a rollout's record."""
     return runs.root().parent / "rollouts" / key
 
 
 @contextmanager
-def _writable() -> Iterator[None]:
+def writable() -> Iterator[None]:
+    """Turn an OSError in the block into Refused."""
     try:
         yield
     except OSError as err:
@@ -86,9 +90,9 @@ def _writable() -> Iterator[None]:
 @contextmanager
 def locked_record(key: str) -> Iterator[RecordFile]:
     """Open the record for this process alone. After a kill, this waits until the earlier runs have exited too."""
-    with _writable():
-        _directory(key).mkdir(mode=0o700, parents=True, exist_ok=True)
-        descriptor = journal.lock(_directory(key))
+    with writable():
+        rollout_directory(key).mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor = journal.lock(rollout_directory(key))
     try:
         yield RecordFile(key)
     finally:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from itertools import takewhile
 
 from orchestrator.commands.play.rollout.health import HealthSample
 from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunExecutor, RunState
@@ -31,6 +32,8 @@ class Standing:
     waiting: dict[str, str] = field(default_factory=dict)  # cluster -> for what
     to_approve: str = ""  # the stage that only waits for approval
     finished: bool = False
+    tried: set[str] = field(default_factory=set)  # the clusters whose runs were started, resumed or attached to
+    elsewhere: set[str] = field(default_factory=set)  # the clusters whose runs another process has resumed
 
     @property
     def failed(self) -> list[str]:
@@ -56,13 +59,20 @@ class StageRunner:
         """Go through the stages until one has to wait. Of the failed runs, only those of `retried` are resumed."""
         found = self.executor.states()
         standing = Standing({name: self._known_run(name, found.get(name)) for name in self.rollout.clusters})
-        self._write_journal()
+        for name, run in standing.runs.items():
+            self._note_beginning(name, run)
+        self._save()
+        # If the fleet file has changed, a run that has begun may come after a stage that has to wait.
+        is_due = True
         for stage in self.rollout.stages:
-            self._run_stage(stage, standing, retried)
-            if not all(self._record(name).finished for name in stage.clusters) or not self._soak(stage, standing):
-                return standing
-        self._mark_soaked(self.rollout.clusters)
-        standing.finished = True
+            self._run_stage(stage, standing, retried, is_due=is_due)
+            is_due = is_due and all(self._record(name).finished for name in stage.clusters)
+            is_due = is_due and self._soak(stage, standing)
+        if is_due:
+            for name in self.rollout.clusters:
+                self._record(name).soaked = True
+            self._save()
+            standing.finished = True
         return standing
 
     def _record(self, name: str) -> ClusterRecord:
@@ -80,37 +90,46 @@ class StageRunner:
 
     # ---- runs ---------------------------------------------------------------------------------------------------
 
-    def _run_stage(self, stage: FleetStage, standing: Standing, retried: Collection[str]) -> None:
-        tried: set[str] = set()
+    def _run_stage(self, stage: FleetStage, standing: Standing, retried: Collection[str], *, is_due: bool) -> None:
+        """Resume the stage's interrupted runs. If it `is_due`, also start the others."""
 
-        def run_if_due(name: str) -> None:
-            if self._is_due(stage, name, standing, retried):
-                tried.add(name)
-                standing.runs[name] = self._run(stage, self.rollout.clusters[name], standing)
+        def run_if_allowed(name: str) -> None:
+            state = standing.runs[name].state
+            # These may have left a node out of service, so nothing holds them up.
+            is_interrupted = state in (RunState.RUNNING, RunState.STOPPED) or (
+                state is RunState.FAILED and name in retried
+            )
+            if (is_interrupted and not self.stop.soft) or (is_due and self._may_start(stage, name, standing)):
+                standing.tried.add(name)
+                standing.runs[name] = self._run(self.rollout.clusters[name], standing)
 
         # Again after each round: meanwhile, a window may have opened, or a failure may have been resolved.
         while True:
-            before = len(tried)
-            left = [name for name in stage.clusters if name not in tried]
+            before = len(standing.tried)
+            left = [name for name in stage.clusters if name not in standing.tried]
             left.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
-            run_all(left, run_if_due, at_once=stage.parallel)
-            if len(tried) == before:
+            run_all(left, run_if_allowed, at_once=stage.parallel)
+            if len(standing.tried) == before:
                 return
 
-    def _is_due(self, stage: FleetStage, name: str, standing: Standing, retried: Collection[str]) -> bool:
-        state = standing.runs[name].state
+    def _may_start(self, stage: FleetStage, name: str, standing: Standing) -> bool:
+        record, cluster = self._record(name), self.rollout.clusters[name]
         standing.waiting.pop(name, None)
-        if self.stop.soft or state is RunState.FINISHED or (state is RunState.FAILED and name not in retried):
+        if standing.runs[name].state in (RunState.FINISHED, RunState.FAILED) or self._is_held(stage, name, standing):
             return False
-        if state in (RunState.RUNNING, RunState.STOPPED, RunState.FAILED):  # a node may be out of service
-            return True
-        if state is RunState.PENDING and standing.failed:
-            return False
-        if stage.approval and not self._record(name).approved_by:
+        if stage.approval and not record.approved_by:
             standing.waiting[name], standing.to_approve = "waits for approval", stage.name
-        elif closed := self._closed_window(self.rollout.clusters[name]):
+        elif closed := self._closed_window(cluster):
             standing.waiting[name] = closed
-        return name not in standing.waiting
+        elif not record.started:
+            record.known = list(self.sample_health(cluster).problems)
+        return name not in standing.waiting and not self._is_held(stage, name, standing)  # the sample takes a while
+
+    def _is_held(self, stage: FleetStage, name: str, standing: Standing) -> bool:
+        """Return whether another cluster, or a request to stop, keeps this one from starting."""
+        if self.stop.soft or standing.elsewhere or any(run.state is RunState.FAILED for run in standing.runs.values()):
+            return True
+        return standing.runs[name].state is RunState.PENDING and not set(standing.failed).isdisjoint(stage.clusters)
 
     def _closed_window(self, cluster: RolloutCluster) -> str:
         if not cluster.window:
@@ -120,12 +139,10 @@ class StageRunner:
             return ""
         return f"its window opens on {hours.moment(hours.opens_at(now)):%a %Y-%m-%d %H:%M %Z}"
 
-    def _run(self, stage: FleetStage, cluster: RolloutCluster, standing: Standing) -> ClusterRun:
+    def _run(self, cluster: RolloutCluster, standing: Standing) -> ClusterRun:
         record, errors = self._record(cluster.name), []
-        if not record.started:
-            record.known, record.started = list(self.sample_health(cluster).problems), True
-            earlier = self.rollout.stages[: self.rollout.stages.index(stage)]
-            self._mark_soaked(name for each in earlier for name in each.clusters)
+        record.started = True
+        self._save()
         if standing.runs[cluster.name].state is RunState.STOPPED:  # no longer a reason to hold up the others
             standing.runs[cluster.name] = ClusterRun(RunState.RUNNING)
 
@@ -141,11 +158,25 @@ class StageRunner:
             run = ClusterRun(RunState.REFUSED, why=str(err))
         if run.state is not RunState.FINISHED and errors and not run.why:
             run = replace(run, why=errors[0])
+        if run.state is RunState.RUNNING:
+            standing.elsewhere.add(cluster.name)
         self._remember(cluster.name, run)
         return run
 
+    def _note_beginning(self, name: str, run: ClusterRun) -> None:
+        """End the soak of the earlier stages once a cluster really has a run. A refused start changes nothing."""
+        record = self._record(name)
+        if record.begun:
+            return
+        record.begun = bool(run.id) and run.state is not RunState.REFUSED
+        record.started = record.begun or (record.started and run.state is not RunState.REFUSED)
+        for stage in takewhile(lambda stage: record.begun and name not in stage.clusters, self.rollout.stages):
+            for earlier in map(self._record, stage.clusters):
+                earlier.soaked = earlier.finished
+
     def _remember(self, name: str, run: ClusterRun) -> None:
         record = self._record(name)
+        self._note_beginning(name, run)
         record.run = run.id or record.run
         record.finished = run.state is RunState.FINISHED
         record.refused = (run.why or "see its output") if run.state is RunState.REFUSED else ""
@@ -177,11 +208,6 @@ class StageRunner:
                 standing.waiting[name] = f"soaks until {datetime.fromtimestamp(end, UTC):%a %Y-%m-%d %H:%M} UTC"
         self._save()
         return not any(name in standing.unhealthy or name in standing.waiting for name in samples)
-
-    def _mark_soaked(self, names: Iterable[str]) -> None:
-        for name in names:
-            self._record(name).soaked = True
-        self._save()
 
     def _save(self) -> None:
         self.file.save()
