@@ -5,19 +5,23 @@ It has the user and the entry point of the Dockerfile, but the nodes' file syste
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
-from lab import rootfs
+from lab import debianprograms, rootfs
 from lab.installation import build_wheel, uv
 from lab.layers import Image, Layer, pack
 from orchestrator.maintenance.in_cluster.pod import USER
 
 TAG = "localhost/orchestrator:test"
+#: The nodes only have a minimal Python.
+_PYTHON = ("libpython3.11-stdlib", "libffi8")
 
 
 def build(directory: Path) -> Path:
     """Write the image's archive into an empty directory, and return its path."""
     root, base = directory / "root", rootfs.root()
+    shutil.copytree(debianprograms.unpacked(_PYTHON) / "usr/lib", root / "usr/lib", symlinks=True)
     packages = root / "usr/local/lib/python3.11/dist-packages"
     uv("pip", "install", "--python-version=3.11", f"--target={packages}", str(build_wheel(directory)))
     (root / "etc").mkdir()

@@ -23,6 +23,7 @@ OrchestratorError                1  base class, never raised itself
 │   ├── ApiUnauthorized         12  401: the credentials are wrong or have expired
 │   └── ApiNotFound             12  404
 ├── Refused                     20  a precondition blocks the step; the step changed nothing
+│   └── ManagedElsewhere        20  the cluster has to be upgraded with a tool other than kubeadm
 ├── Locked                      21  another run holds the cluster's lock
 ├── LeaseLost                   21  this run lost the cluster's lock, or cannot prove that it still has the lock
 ├── GoalNotReached              30  the step was applied, but did not reach its goal in time
@@ -197,6 +198,10 @@ class Refused(OrchestratorError):
     """A precondition blocks the step."""
 
     exit_code = 20
+
+
+class ManagedElsewhere(Refused):
+    """The cluster has to be upgraded with a tool other than kubeadm."""
 
 
 class Locked(OrchestratorError):

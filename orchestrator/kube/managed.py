@@ -14,15 +14,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
-from orchestrator.errors import Refused
+from orchestrator.errors import ManagedElsewhere
 from orchestrator.kube.rancher import K3S, RKE2, Rancher
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Node
-
-
-class ManagedElsewhere(Refused):
-    """The cluster has to be upgraded with a tool other than kubeadm."""
 
 
 @dataclass(frozen=True, slots=True)

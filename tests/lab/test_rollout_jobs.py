@@ -2,12 +2,13 @@
 
 import json
 import os
+import re
 import socket
 import socketserver
 import subprocess
 import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 import yaml
@@ -47,9 +48,9 @@ def test_job_upgrades_real_nodes_despite_a_kill_and_an_outage_of_the_management_
 
         def kubeadm_runs():
             assert playing.poll() is None, command.stderr + pods.output()
-            return (
-                pods.runs and site.access.ssh(site.plane, "pgrep -f '[k]ubeadm upgrade apply.*--yes' || true").strip()
-            )
+            if not re.search(rf"{site.plane}: step \S+ kubeadm upgrade", pods.output()):
+                return False
+            return site.access.ssh(site.plane, "pgrep -f '[k]ubeadm upgrade apply' || true").strip()
 
         until("kubeadm to run", kubeadm_runs, PATIENCE_S)
         pods.runs[0].kill()
@@ -105,6 +106,7 @@ def test_real_pod_resumes_its_run_after_an_eviction(tmp_path):
         control_plane(tmp_path) as target,
         Client(target) as client,
         reachable_from_pods(target) as kubeconfig,
+        ExitStack() as cleanup,
     ):
         [worker], jobs = site.workers, Place(site.real, NAMESPACE)
         with podimage.build(tmp_path / "image").open("rb") as archive:
@@ -127,6 +129,7 @@ def test_real_pod_resumes_its_run_after_an_eviction(tmp_path):
         contexts = {"target": target.kubeconfig, "management": site.real.cluster.kubeconfig}
         command = Command(write_kubeconfig(tmp_path / "kubeconfig", **contexts), tmp_path / "home")
         play = as_job(tmp_path, write_yaml(tmp_path / "book.yaml", steps=steps), podimage.TAG)
+        cleanup.callback(command.end)
         playing = command.start(*play)
 
         def is_waiting():

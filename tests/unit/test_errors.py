@@ -20,6 +20,7 @@ def below(kind):
 RAISED = below(OrchestratorError)[1:]
 #: Failures that a script need not tell apart.
 ALIKE = (
+    set(below(Refused)),
     set(below(ApiError)),
     set(below(errors.HostError)),
     set(below(errors.BackupError)),

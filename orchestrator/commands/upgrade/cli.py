@@ -37,9 +37,8 @@ from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
 from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.commands.upgrade.try_data.command import with_tried_data
 from orchestrator.engine import runs
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage, ManagedElsewhere, Refused
 from orchestrator.kube.durations import duration
-from orchestrator.kube.managed import ManagedElsewhere
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import accept_flags, findings_text, refusal
 from orchestrator.maintenance.rolling.durations import durations

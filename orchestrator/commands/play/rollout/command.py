@@ -19,7 +19,7 @@ from orchestrator.commands.play.risks import describe_risks
 from orchestrator.commands.play.rollout import output, prepare
 from orchestrator.commands.play.rollout.health import sample_health
 from orchestrator.commands.play.rollout.local import LocalExecutor
-from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RunExecutor, RunState, rollout_key
+from orchestrator.commands.play.rollout.model import ClusterRun, FleetRollout, RunExecutor, RunState, rollout_key
 from orchestrator.commands.play.rollout.on_cluster import JobExecutor
 from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile, locked_record, open_journal
 from orchestrator.commands.play.rollout.schema import RolloutResult
@@ -81,7 +81,7 @@ def _check_names(fleet: Fleet, request: RolloutRequest) -> None:
         raise BadUsage(f'invalid --retry "{name}"{near(name, fleet.clusters)}', remedy="pass the name of a cluster")
 
 
-def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tuple[Rollout, str]:
+def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tuple[FleetRollout, str]:
     """Return the rollout, and what its commands do to hosts."""
     playbook, variables, fleet_file = request.playbook, request.variables, request.fleet.resolve()
     path = playbooks.playbook_path(playbook).resolve()
@@ -103,14 +103,14 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
     details = ", ".join(filter(None, (request.label, *assignments)))
     title = f"roll out {path.stem}" + (f" ({without_passwords(details)})" if details else "")
     key = rollout_key(name, fleet_file, variables, request.label)
-    return Rollout(key, title, path, clusters, fleet.stages, tuple(words), request.on), describe_risks(commands)
+    return FleetRollout(key, title, path, clusters, fleet.stages, tuple(words), request.on), describe_risks(commands)
 
 
 def _passed_on(common: Common) -> list[str]:
     return [*(["--ssh"] if common.ssh else []), *([f"--owner={common.owner}"] if common.owner else [])]
 
 
-def _executor(rollout: Rollout, fleet: Fleet, common: Common) -> RunExecutor:
+def _executor(rollout: FleetRollout, fleet: Fleet, common: Common) -> RunExecutor:
     if not rollout.on:
         return LocalExecutor(rollout, [*_passed_on(common), *(["--verbose"] if common.verbose else [])])
     settings = ConnectionSettings(str(common.kubeconfig) if common.kubeconfig else None, rollout.on)
@@ -125,7 +125,7 @@ def _stopping_text(stop: Stop) -> None:
 class _RolloutCall:
     """One call of the command."""
 
-    rollout: Rollout
+    rollout: FleetRollout
     executor: RunExecutor
     request: RolloutRequest
     common: Common

@@ -11,7 +11,14 @@ from typing import Any
 
 from orchestrator.child_process import ChildProcess, own_command
 from orchestrator.commands.play.rollout.member import member_environment
-from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunState, Show, state_after
+from orchestrator.commands.play.rollout.model import (
+    ClusterRun,
+    FleetRollout,
+    RolloutCluster,
+    RunState,
+    Show,
+    state_after,
+)
 from orchestrator.engine import runs
 from orchestrator.engine.stopping import Stop
 from orchestrator.maintenance.reports import report
@@ -23,7 +30,7 @@ _READ_BYTES = 1 << 16
 class LocalExecutor:
     """See `RunExecutor`. `flags` are passed on to each `play`."""
 
-    def __init__(self, rollout: Rollout, flags: Sequence[str]) -> None:
+    def __init__(self, rollout: FleetRollout, flags: Sequence[str]) -> None:
         self._rollout = rollout
         self._flags = flags
 

@@ -74,7 +74,7 @@ class RolloutCluster:
 
 
 @dataclass(frozen=True, slots=True)
-class Rollout:
+class FleetRollout:
     """A playbook for the clusters of a fleet."""
 
     key: str  # identifies it across calls; see `rollout_key`

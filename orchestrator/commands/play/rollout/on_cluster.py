@@ -8,7 +8,14 @@ from typing import Any
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.play.rollout.member import identity_of, member_environment
-from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunState, Show, state_after
+from orchestrator.commands.play.rollout.model import (
+    ClusterRun,
+    FleetRollout,
+    RolloutCluster,
+    RunState,
+    Show,
+    state_after,
+)
 from orchestrator.engine import window
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Interrupted, Refused
@@ -26,7 +33,7 @@ _DRY_RUN_S = 1800
 class JobExecutor:
     """See `RunExecutor`. A cluster's PVC outlives its Jobs, so that a new Job resumes the run of an earlier one."""
 
-    def __init__(self, rollout: Rollout, management: Connection, settings: JobSettings) -> None:
+    def __init__(self, rollout: FleetRollout, management: Connection, settings: JobSettings) -> None:
         if not settings.image:
             remedy = f"add `image:` below `jobs:` in the fleet file; see {suggest.orchestrator('help fleets')}"
             raise BadUsage("--on needs the image for the Jobs", remedy=remedy)

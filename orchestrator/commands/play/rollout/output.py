@@ -6,7 +6,7 @@ import shlex
 from dataclasses import dataclass
 
 from orchestrator import suggest
-from orchestrator.commands.play.rollout.model import Rollout, RunState
+from orchestrator.commands.play.rollout.model import FleetRollout, RunState
 from orchestrator.commands.play.rollout.schema import RolloutRow
 from orchestrator.commands.play.rollout.stages import Standing
 from orchestrator.errors import CommandFailed, Interrupted, Paused, Refused
@@ -24,7 +24,7 @@ class RolloutVerdict:
     hint: str = ""
 
 
-def plan_text(rollout: Rollout, risks: str) -> str:
+def plan_text(rollout: FleetRollout, risks: str) -> str:
     """Return the stages, for the confirmation."""
     rows = (
         (
@@ -42,7 +42,7 @@ def plan_text(rollout: Rollout, risks: str) -> str:
     )
 
 
-def rows_of(rollout: Rollout, standing: Standing) -> list[RolloutRow]:
+def rows_of(rollout: FleetRollout, standing: Standing) -> list[RolloutRow]:
     """Return a row for each cluster."""
     rows = []
     for stage in rollout.stages:

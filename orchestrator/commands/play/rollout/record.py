@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from orchestrator import child_process
-from orchestrator.commands.play.rollout.model import Rollout
+from orchestrator.commands.play.rollout.model import FleetRollout
 from orchestrator.decoding import decoder
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Journal
@@ -104,7 +104,9 @@ def step_id(cluster: str, action: str) -> str:
     return f"{cluster}/{action}"
 
 
-def open_journal(rollout: Rollout, file: RecordFile, meta: Mapping[str, Any], wall: Callable[[], float]) -> Journal:
+def open_journal(
+    rollout: FleetRollout, file: RecordFile, meta: Mapping[str, Any], wall: Callable[[], float]
+) -> Journal:
     """Open the rollout's journal. If the stages have changed since, end it, and start one for the new stages."""
     plan = _plan(rollout)
     with suppress(BadUsage, FactUnreadable):  # it was removed
@@ -119,7 +121,7 @@ def open_journal(rollout: Rollout, file: RecordFile, meta: Mapping[str, Any], wa
     return Journal.create(runs.directory(file.record.run), file.record.run, plan, meta=meta, wall=wall)
 
 
-def _plan(rollout: Rollout) -> Plan:
+def _plan(rollout: FleetRollout) -> Plan:
     waves = []
     for stage in rollout.stages:
         actions = (APPROVE, PLAY, SOAK) if stage.approval else (PLAY, SOAK)

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from itertools import takewhile
 
 from orchestrator.commands.play.rollout.health import HealthSample
-from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunExecutor, RunState
+from orchestrator.commands.play.rollout.model import ClusterRun, FleetRollout, RolloutCluster, RunExecutor, RunState
 from orchestrator.commands.play.rollout.record import APPROVE, PLAY, SOAK, ClusterRecord, RecordFile, step_id
 from orchestrator.engine import window
 from orchestrator.engine.clock import Clock
@@ -45,7 +45,7 @@ class Standing:
 class StageRunner:
     """Does what is due. It may be killed at any point: the record and the runs' own journals say what is left."""
 
-    rollout: Rollout
+    rollout: FleetRollout
     executor: RunExecutor
     file: RecordFile
     journal: Journal

@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.commands.play.rollout import output
 from orchestrator.commands.play.rollout.health import HealthSample
-from orchestrator.commands.play.rollout.model import ClusterRun, Rollout, RolloutCluster, RunState
+from orchestrator.commands.play.rollout.model import ClusterRun, FleetRollout, RolloutCluster, RunState
 from orchestrator.commands.play.rollout.record import ClusterRecord, locked_record, open_journal
 from orchestrator.commands.play.rollout.stages import StageRunner
 from orchestrator.engine import runs
@@ -49,7 +49,7 @@ class Clusters:
         clusters = {
             name: RolloutCluster(FleetCluster(name, name), {}, self.windows.get(name, ""), ()) for name in names
         }
-        rollout = Rollout("key", "roll out", Path(), clusters, stages, ())
+        rollout = FleetRollout("key", "roll out", Path(), clusters, stages, ())
         with locked_record("key") as file:
             for name in names:
                 record = file.record.clusters.setdefault(name, ClusterRecord(identity=name))

@@ -105,3 +105,11 @@ def test_alertmanager_that_just_started_is_not_trusted():
 
 def test_login_page_is_not_an_alertmanager():
     assert "does not respond like an Alertmanager" in firing(status=WebAnswer(b"<html>", 0.0)).error
+
+
+def test_check_may_name_one_object_of_a_type_that_must_exist():
+    kind, name = objects.kind_and_name(HealthCheck("web", objects="deploymnet/web"))
+
+    assert name == "web"
+    with pytest.raises(ValueError, match="no resource type `deploymnet`"):
+        objects.find_type(kind, ())
