@@ -115,6 +115,8 @@ def test_real_pod_resumes_its_run_after_an_eviction(tmp_path):
         site.real.kubectl("create", "namespace", NAMESPACE)
         site.real.kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
         site.access.ssh(worker, "mkdir /var/runs")
+        # This machine has no route to pods.
+        site.access.ssh(worker, f"iptables -t nat -A POSTROUTING -d {network.GATEWAY} -j MASQUERADE")
         volume = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Gi"}, "local": {"path": "/var/runs"}}
         volume["storageClassName"] = "local"
         volume["nodeAffinity"] = {"required": {"nodeSelectorTerms": [on_node(worker)]}}

@@ -4,7 +4,8 @@ from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
 _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbudgets", "list"), *need.CONTROLLERS)
-_LOCK = need.rules(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=need.NAME, optional=True)
+#: Without a namespace, so that `status` needs only one role.
+_LOCK = need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True)
 
 
 FEATURE = Feature(
