@@ -151,7 +151,11 @@ def play(
     with interrupted_by_sigterm() if runs.rollout_member()[0] else nullcontext():
         if common.dry_run is DryRunChoice.NONE and (earlier := member.earlier_run()):
             app = application(common, quiet=quiet, live=False)
-            say(f"Resuming run {earlier.id}" if earlier.open else f"Run {earlier.id} had already finished.")
+            say(
+                f"Run {earlier.id} had already finished."
+                if earlier.state == "finished"
+                else f"Resuming run {earlier.id}"
+            )
             resume(app, earlier.id, app.resume)
         else:
             _play(path, variables, common, metadata, wait=wait, quiet=quiet)

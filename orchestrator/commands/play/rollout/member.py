@@ -31,7 +31,7 @@ def earlier_run() -> runs.RunSummary | None:
     """Return the run that this rollout has already started on the cluster, if it is finished or can be resumed."""
     key, cluster = runs.rollout_member()
     newest = next((run for run in runs.of_rollout(key) if run.cluster == cluster), None) if key else None
-    return newest if newest and (newest.open or newest.state == "finished") else None
+    return newest if newest and (newest.open or newest.state in ("stopped", "finished")) else None
 
 
 def check_identity(app: Connection) -> None:
