@@ -155,6 +155,11 @@ class App(Connection):
         """
         place = runs.directory(runs.resolve(name))
         known = read(place)
+        if known.plan.kind == runs.ROLLOUT_KIND:
+            raise Refused(
+                f"{known.run} is a rollout, which cannot be undone as a whole",
+                remedy=f"undo the runs of its clusters: {suggest.orchestrator('runs show', known.run)} lists them",
+            )
         self.use_cluster_of_run(known)
 
         make_plan = undo_or_abandon if abandon and not known.ended else undo

@@ -72,7 +72,7 @@ def detach(run: str, output: Output) -> None:
     fcntl.flock(log, fcntl.LOCK_SH)
     lines = [
         f"Run {run} continues in the background.",
-        f"To watch: {suggest.orchestrator('runs follow', run)}",
+        f"To watch: {suggest.orchestrator('runs follow', run).plain()}",
         f"To stop:  kill {os.getpid()}",
     ]
     document = {"kind": "RunResult", "run": run, "command": runs.kind_of(run), "outcome": "detached"}

@@ -113,6 +113,7 @@ def test_rollout_stops_at_a_failure_and_at_an_approval_and_is_finished_by_the_sa
     assert "--approve last" in fleet(*play, "--retry", "staging", code=4).stderr
     run = fleet.json(*play, "--approve", "last")["run"]
     fleet("resume", run)
+    fleet("undo", run, code=20)
 
     assert (tmp_path / "log").read_text().split() == ["staging", "staging", "prod"]
     assert (tmp_path / "contexts").read_text() == (tmp_path / "log").read_text()

@@ -20,7 +20,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
-from orchestrator.errors import BadUsage, FactUnreadable, Refused
+from orchestrator.errors import BadUsage, FactUnreadable, Locked, Refused
 from orchestrator.paths import replace_file
 
 #: The steps of each cluster in the rollout's journal.
@@ -92,7 +92,10 @@ def locked_record(key: str) -> Iterator[RecordFile]:
     """Open the record for this process alone. After a kill, this waits until the earlier runs have exited too."""
     with writable():
         rollout_directory(key).mkdir(mode=0o700, parents=True, exist_ok=True)
-        descriptor = journal.lock(rollout_directory(key))
+        try:
+            descriptor = journal.lock(rollout_directory(key))
+        except Locked as err:
+            raise Locked("another process is working on this rollout", remedy=err.remedy) from err
     try:
         yield RecordFile(key)
     finally:
