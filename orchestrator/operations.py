@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.node_lock import FilteredSink, NodeLock, hold_api_lock_too
 from orchestrator.engine import runs

@@ -141,7 +141,7 @@ def test_real_pod_resumes_its_run_after_an_eviction(tmp_path):
         until("the second step", is_waiting, PATIENCE_S)
         playing.kill()  # the Job does not depend on it
         playing.wait()
-        site.real.kubectl("drain", worker, "--ignore-daemonsets", "--pod-selector=batch.kubernetes.io/job-name")
+        site.real.kubectl("drain", worker, "--delete-emptydir-data", "--pod-selector=batch.kubernetes.io/job-name")
         site.access.ssh(worker, "touch /var/runs/runs/go")
         site.real.kubectl("uncordon", worker)
         [job] = jobs.read("jobs")["items"]
