@@ -4,14 +4,17 @@ import json
 import os
 import re
 import signal
+import sys
 
 import pytest
 
+from lab.api import tier
 from lab.api.client import Client
 from tests.api.fleets import CORE, JOBS, PodRunner, secret, states, write_kubeconfig, write_yaml
 from tests.conftest import control_plane
 
 pytestmark = pytest.mark.api
+EXEC = "client.authentication.k8s.io/v1"
 
 
 @pytest.fixture(scope="module")
@@ -187,3 +190,14 @@ def test_cluster_cannot_manage_itself_even_through_a_wrong_secret(world, fleet, 
 
     assert "is not the cluster that the rollout knows as staging" in pods.output()
     assert not (tmp_path / "log").exists()
+
+
+def test_contexts_that_share_a_login_run_its_plugin_one_at_a_time(world, orchestrator, plane, tmp_path):
+    credential = {"apiVersion": EXEC, "kind": "ExecCredential", "status": {"token": plane.token("operator")}}
+    (tmp_path / "token").write_text(json.dumps(credential))
+    script = f"cd {tmp_path} && mkdir port && {sys.executable} -c pass && rmdir port && cat token"
+    plugin = {"apiVersion": EXEC, "command": "sh", "args": ["-c", script], "interactiveMode": "Never"}
+    login = tier.write_kubeconfig(plane, "operator", {"exec": plugin}, name="plugin")
+    orchestrator.kubeconfig = write_kubeconfig(tmp_path / "kubeconfig", **dict.fromkeys("abcdef", login))
+
+    assert orchestrator("status", "--contexts", "*").stdout.count(" 2/2 ") == 6
