@@ -2,12 +2,14 @@
 
 import pytest
 
+from lab import docker
 from tests.lab.real import VERSION
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 
 def test_certificates_and_upgrade_plan_have_a_row_for_each_context(real, orchestrator):
+    orchestrator.extra["DOCKER_HOST"] = f"unix://{docker.current().socket}"
     contexts = ("--contexts", f"{real.cluster.context},typo")
 
     found, missing = orchestrator.json("certificates", *contexts, "--expires-within", "2y", code=20)["clusters"]
