@@ -69,12 +69,13 @@ def test_detached_playbook_shows_its_progress_to_everyone_and_can_be_followed(wo
 
     started = orchestrator("play", playbook, "--yes", "--detach", "--owner", "ops@jump")  # returns at end of output
 
-    pid = int(started.stdout.split()[-1])
+    _, run, *_, last = started.stdout.split()
+    pid = int(last)
     try:
         assert os.getsid(pid) == pid
         world.until("the progress", lambda: "node 1 of 1" in str(world.lease()))
         assert "drain n1 by ops@jump: node 1 of 1" in orchestrator("status").stdout
-        following = orchestrator.start("runs", "follow", "last")
+        following = orchestrator.start("runs", "follow", run)
         world.client.delete(["/apis/policy/v1/namespaces/default/poddisruptionbudgets/db"])
         assert following.wait(300) == 0
     except BaseException:
