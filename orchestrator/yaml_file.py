@@ -113,6 +113,11 @@ def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
         return root, None, [*mistakes, _mistake(err, text)]
 
 
+def format_mistakes(path: Path, mistakes: Iterable[Mistake]) -> str:
+    """List each mistake once as `FILE:LINE: message`, in the order of the file."""
+    return "\n".join(f"{path}:{line + 1}: {what}" for line, what in sorted(set(mistakes)))
+
+
 def near(name: str, known: Iterable[str]) -> str:
     """Suggest the known name that is most like a misspelled one; "" if none is."""
     close = difflib.get_close_matches(name.lower(), list(known), n=1)

@@ -134,11 +134,15 @@ def repeat_for(cluster: FleetCluster) -> ChildResult:
     argv = child_process.own_command(*typed.path, *cluster.flags, "--output=json", *words)
     environment = {**os.environ, "ORCHESTRATOR_METRICS_FILE": ""}  # each cluster would overwrite it
     done = child_process.run(argv, env=environment, stdin=subprocess.DEVNULL, capture_output=True)
-    lines = done.stderr.decode(errors="replace").splitlines()
-    error = next((line.removeprefix("error: ") for line in lines if line.startswith("error: ")), "")
+    error = first_error(done.stderr.decode(errors="replace").splitlines())
     if done.returncode and not error and not done.stdout:
         error = f"the command exited with code {done.returncode}"
     return ChildResult(done.returncode if done.returncode >= 0 else 1, done.stdout, error)
+
+
+def first_error(lines: Sequence[str]) -> str:
+    """Return the message of the first error that a child process printed; "" if there is none."""
+    return next((line.removeprefix("error: ") for line in lines if line.startswith("error: ")), "")
 
 
 def read_rows(clusters: Sequence[FleetCluster], read: Callable[[FleetCluster], R], at_once: int) -> list[R]:

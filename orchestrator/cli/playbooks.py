@@ -12,7 +12,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.maintenance.playbooks.commands import words_of
 from orchestrator.maintenance.playbooks.file import NAME, Playbook, parse
-from orchestrator.yaml_file import read_text
+from orchestrator.yaml_file import format_mistakes, read_text
 
 #: Where the built-in playbooks are: in a wheel, and in a checkout.
 SHIPPED = (Path(__file__).parents[1] / "playbooks", Path(__file__).parents[2] / "playbooks")
@@ -74,8 +74,8 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
             refused = "" if wrong else usage_mistake(words[number])
             mistakes += [*wrong, *([(task.line, refused)] if refused else [])]
     if mistakes:
-        lines = [f"{path}:{line + 1}: {what}" for line, what in sorted(set(mistakes))]
-        raise BadUsage("\n".join(lines), remedy=f"for the format, see: {suggest.orchestrator('help playbooks')}")
+        remedy = f"for the format, see: {suggest.orchestrator('help playbooks')}"
+        raise BadUsage(format_mistakes(path, mistakes), remedy=remedy)
     return playbook, words
 
 

@@ -28,8 +28,9 @@ _GROUP = "client.authentication.k8s.io"
 _VERSIONS = (f"{_GROUP}/v1", f"{_GROUP}/v1beta1")
 #: The extension of a cluster that is passed to plugins.
 _EXTENSION = f"{_GROUP}/exec"
-#: Environment variables whose values must not be shown.
+#: One lock for each command line of a plugin.
 _LOGINS: dict[tuple[str, ...], threading.Lock] = {}
+#: Environment variables whose values must not be shown.
 _SECRET = re.compile("secret|token|passw|key|credential", re.IGNORECASE)
 _TERMINAL = "run the command in a terminal, or log in from one first"
 

@@ -13,7 +13,7 @@ from orchestrator.output.bodies import build
 
 
 def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
-    """Show what stands in the way of each cluster's upgrade, and exit with the highest code."""
+    """Show what blocks each cluster's upgrade, and exit with the highest code."""
     rows = fleet.read_rows(clusters, _read, fleet.PROCESSES)
     fleet.show_rows(common, FleetUpgradePlan, rows, ("CURRENT", "TARGET", "RESULT"), _cells)
 

@@ -19,7 +19,7 @@ from orchestrator.kube.durations import duration
 from orchestrator.maintenance.fleet.model import Fleet, FleetCluster, FleetStage, JobSettings
 from orchestrator.maintenance.in_cluster import pod
 from orchestrator.maintenance.playbooks.file import NAME
-from orchestrator.yaml_file import BOOLEANS, Mistake, compose, near, read_text
+from orchestrator.yaml_file import BOOLEANS, Mistake, compose, format_mistakes, near, read_text
 
 TOP_KEYS = ("clusters", "stages", "jobs")
 CLUSTER_KEYS = ("context", "kubeconfig", "config", "vars", "window", "secret")
@@ -36,7 +36,7 @@ def read_fleet(path: Path) -> Fleet:
     root, mistakes = compose(read_text(path, kind="fleet file", remedy=remedy))
     fleet = Fleet({}) if mistakes else _FleetReader(path.absolute().parent, mistakes).fleet(root)
     if mistakes:
-        raise BadUsage("\n".join(f"{path}:{line + 1}: {what}" for line, what in sorted(set(mistakes))), remedy=remedy)
+        raise BadUsage(format_mistakes(path, mistakes), remedy=remedy)
     return fleet
 
 

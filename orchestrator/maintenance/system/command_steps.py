@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished,
 from orchestrator.kube import versions
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.eviction.cordon_steps import uncordoned_meanwhile
+from orchestrator.maintenance.packages.files.checksums import digest
 from orchestrator.maintenance.packages.steps import job_status, run_job
 from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.maintenance.system.host_command import LocalFile, has_version
@@ -31,12 +31,6 @@ RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
 SEND_S, _QUICK_S = 1800.0, 30.0
 #: How much of a failed command's output its error shows.
 _MOST_LINES, _MOST_CHARACTERS = 8, 200
-
-
-def file_sha256(path: Path) -> str:
-    """Return the checksum of a local file. Raise OSError."""
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def _directory(step: Step[Any]) -> str:
@@ -97,7 +91,7 @@ class SendCommand(Converge):
 
 def _is_unchanged(file: LocalFile) -> bool:
     try:
-        return file_sha256(Path(file.path)) == file.sha256
+        return digest(Path(file.path)) == file.sha256
     except OSError:
         return False
 

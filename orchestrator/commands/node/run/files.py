@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.system.command_steps import file_sha256
+from orchestrator.maintenance.packages.files.checksums import digest
 from orchestrator.maintenance.system.host_command import LocalFile
 
 _MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -49,7 +49,7 @@ def _read(path: Path) -> LocalFile:
             f"{path} {problem}", remedy="relative paths are copied from here; on the host, use an absolute one"
         )
     try:
-        return LocalFile(str(path.absolute()), path.name, file_sha256(path))
+        return LocalFile(str(path.absolute()), path.name, digest(path))
     except OSError as err:
         raise BadUsage(f"cannot read {path}: {err.strerror}", remedy="check its permissions") from err
 

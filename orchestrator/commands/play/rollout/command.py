@@ -173,7 +173,7 @@ class _RolloutCall:
         record.on = self.rollout.on
         for name, identity in identities.items():
             record.clusters[name] = ClusterRecord(identity=identity, planned=self.rollout.clusters[name].digest)
-        for stage in (each for each in self.rollout.stages if each.name in (self.request.approve)):
+        for stage in (each for each in self.rollout.stages if each.name in self.request.approve):
             for name in stage.clusters:
                 record.clusters[name].approved_by = record.clusters[name].approved_by or self._owner
         file.save()

@@ -6,10 +6,11 @@ import hashlib
 import json
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 
 from orchestrator.cli import playbooks
-from orchestrator.cli.fleet import PROCESSES
+from orchestrator.cli.fleet import PROCESSES, first_error
 from orchestrator.cli.output import warn
 from orchestrator.cli.roll_settings import roll_settings_of
 from orchestrator.commands.play.rollout import health
@@ -39,6 +40,7 @@ def read_clusters(
     for name in sorted({name for each in fleet.clusters.values() for name in each.variables} - declared.keys()):
         if similar := near(name, declared):
             warn(f"warning: the playbook has no variable `{name}`{similar}")
+    settings_of = cache(roll_settings_of)  # most clusters share a settings file
     clusters, commands = {}, set[tuple[str, ...]]()
     for name, entry in fleet.clusters.items():
         variables = {**{key: value for key, value in entry.variables.items() if key in declared}, **given}
@@ -48,7 +50,7 @@ def read_clusters(
             err.add_note(f"with the variables of cluster {name}")
             raise
         commands.update(words.values())
-        checks = roll_settings_of(entry.config).overridden_by(playbook.settings).enabled_checks
+        checks = settings_of(entry.config).overridden_by(playbook.settings).enabled_checks
         planned = json.dumps([text, variables, entry.context, on], sort_keys=True)
         digest = hashlib.sha256(planned.encode()).hexdigest()
         clusters[name] = RolloutCluster(entry, variables, entry.window or playbook.window, checks, digest)
@@ -95,8 +97,7 @@ def plan_clusters(
             for line in lines if (verbose or not is_fine) and not stop.soft else ():
                 log(name, line)
         if not is_fine:
-            error = next((line.removeprefix("error: ") for line in lines if line.startswith("error: ")), "")
-            raise Refused(error or f"its dry run exited with code {code}", remedy="see its output")
+            raise Refused(first_error(lines) or f"its dry run exited with code {code}", remedy="see its output")
         return identity
 
     outcomes = attempt_all(by_name, plan, at_once=PROCESSES)
