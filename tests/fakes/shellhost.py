@@ -7,6 +7,7 @@ neither change this machine nor reach a network. Without root, it needs unprivil
 import os
 import shutil
 import subprocess
+import tarfile
 from functools import cache
 from pathlib import Path
 
@@ -133,6 +134,21 @@ class ShellHost:
         """Return every path in /etc and /var, with the contents of the files."""
         paths = sorted(path for top in ("etc", "var") for path in (self.root / top).rglob("*"))
         return {str(path.relative_to(self.root)): path.read_text() if path.is_file() else None for path in paths}
+
+    def pack(self, archive, members):
+        """Write a tar archive on the host. `members` maps each name in it to a file or directory of this machine.
+
+        On the host, the user who runs the tests is root, and no other owner exists.
+        """
+
+        def owned_by_root(entry):
+            entry.uid = entry.gid = 0
+            entry.uname = entry.gname = "root"
+            return entry
+
+        with tarfile.open(self.path(archive), "w") as tar:
+            for name, file in members.items():
+                tar.add(file, name, filter=owned_by_root)
 
     def add_tools(self, *names):
         """Give the host these programs of this machine."""

@@ -1,7 +1,5 @@
 """The scripts that join a host and undo that: what they leave, and who can read it."""
 
-import tarfile
-
 import pytest
 
 from orchestrator.maintenance.machines.add.steps import JOIN, UNDO
@@ -28,9 +26,8 @@ def test_undo_removes_copied_secrets_and_restores_the_files_they_replaced(host):
         host.write("/etc/encryption/the keys.yaml", "secret"),
         host.write("/etc/audit.yaml", "of the cluster"),
     )
-    with tarfile.open(host.path("/run/orchestrator-add-1/certificates.tar"), "w") as archive:
-        for file in (new, replaced):
-            archive.add(file, file.relative_to(host.root))
+    members = {file.relative_to(host.root): file for file in (new, replaced)}
+    host.pack("/run/orchestrator-add-1/certificates.tar", members)
     new.unlink()
     replaced.write_text("of the host")
 

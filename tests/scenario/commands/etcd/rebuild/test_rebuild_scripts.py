@@ -1,7 +1,5 @@
 """What a rebuild does on a new machine, and what its undo leaves: the real scripts."""
 
-import tarfile
-
 import pytest
 
 from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST
@@ -35,8 +33,7 @@ def upload(host, tmp_path):
     files.program(
         "/set/tools/etcdutl", f'[ "$3" != --help ] || {{ echo " --data-dir --bump-revision"; exit; }}{ETCDUTL}'
     )
-    with tarfile.open(host.path(f"{OWN}/set.tar"), "w") as archive:
-        archive.add(files.path("/set"), ".")
+    host.pack(f"{OWN}/set.tar", {".": files.path("/set")})
     host.write(f"{OWN}/snapshot.db", "restored")
 
 
@@ -59,6 +56,7 @@ def test_machine_gets_the_files_and_the_data_before_its_kubelet_starts(rebuilt):
 
 
 @pytest.mark.parametrize(("keep", "copies"), [("yes", 1), ("no", 0)])
+@pytest.mark.slow
 def test_undo_returns_the_machines_own_files_and_keeps_only_data_that_etcd_ran_on(rebuilt, keep, copies):
     rebuilt.start_static_pod("etcd", stubborn=True)
 
