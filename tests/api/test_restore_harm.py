@@ -116,7 +116,7 @@ def test_a_pvc_whose_volume_is_gone_gets_another_one(shop, disks, load):
 
     done = shop.restore()
 
-    assert f"the volume {gone} is gone" in done.stderr
+    assert f"volume {gone} no longer exists" in done.stderr
     load.wait("another volume", lambda: shop.bound() == other)
 
 

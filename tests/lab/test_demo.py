@@ -59,7 +59,7 @@ def test_demo_works_on_an_existing_cluster(real, deployed, public_image, theirs)
         f"$ orchestrator drain {WORKER} --ignore-daemonsets --force --timeout 2m",
         "$ orchestrator resume last",
         "$ orchestrator status",
-        "$ orchestrator release last",
+        "$ orchestrator undo last",
     ]
     assert {p["spec"]["containers"][0]["image"] for p in pods} == {public_image}
     assert {p["spec"]["nodeName"] for p in pods} == {WORKER2}

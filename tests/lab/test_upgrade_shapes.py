@@ -11,7 +11,7 @@ from tests.lab.real import until
 from tests.lab.upgrading import APPLY, NEW, OLD, events_in, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-OLDER = "1.35.4"
+OLDER = "1.32.3"
 LONG_S = 1800
 #: Of the API through the load balancer. What an operator was promised; each answer is waited for as long.
 AWAY_S = 5.0
