@@ -231,7 +231,9 @@ class WaitForQuorum(Wait):
             return Needed(self.describe(step))
         if facts.wrong:
             return Needed("; ".join(facts.wrong[:3]))
-        return Needed(f"alarms to clear: {', '.join(facts.alarms)}") if facts.alarms else Done("all members agree")
+        if facts.alarms:  # an earlier `apply` did not clear them if a member was still starting
+            return Needed(f"alarms to clear: {', '.join(facts.alarms)}", again=True)
+        return Done("all members agree")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # Alarms came with the snapshot. Everything else resolves itself.
