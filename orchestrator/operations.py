@@ -111,10 +111,13 @@ class App(Connection):
             "window": self.settings.window,
             **(metadata or {}),
         }
-        with Journal.create(runs.directory(run), run, plan, meta=meta, wall=self.clock.wall) as journal:
+        with self._create_journal(run, plan, meta) as journal:
             self._execute(journal, resumed=False)
         runs.retain()
         return run
+
+    def _create_journal(self, run: str, plan: Plan, meta: Mapping[str, Any]) -> Journal:
+        return Journal.create(runs.directory(run), run, plan, meta=meta, wall=self.clock.wall)
 
     def server_dry_run(self, previews: tuple[Preview, ...]) -> tuple[tuple[str, EvictionAnswer], ...]:
         """Ask the API server to check every change, without making the changes.

@@ -40,7 +40,8 @@ from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView
 from tests.fakes.crash import Life
 from tests.fakes.scripts import unchained
 from tests.fakes.site_answers import answer
-from tests.fakes.site_machines import KEYS, FakeMachine
+from tests.fakes.site_etcd import Data
+from tests.fakes.site_machines import KEYS, FakeMachine, snapshot_of
 from tests.fakes.site_rules import Rules
 
 #: How long the real adapters retry an API server, and a host.
@@ -74,6 +75,7 @@ class FakeSite(FakeCluster):
         ca_sha256: SHA-256 of the cluster's CA certificate.
         revision: etcd's revision.
         alarms: etcd's alarms, as etcdctl prints them.
+        configurations: Revision -> `kubernetes` and `stored` in a snapshot that was taken at that revision.
         configured: kubeadm's configuration is in the cluster.
         external: `--etcd-servers` of API servers whose etcd is on other machines.
         clients: Control plane nodes that have a client for that etcd.
@@ -101,6 +103,7 @@ class FakeSite(FakeCluster):
         self.cluster_name = "kubernetes"
         self.ca_sha256 = hashlib.sha256(b"ca.crt").hexdigest()
         self.revision, self.alarms, self.configured = 1 + len(KEYS), [], True
+        self.configurations = {}
         self.external, self.clients = "", ()
         self.full, self.silent = set(), set()
         self.ahead_s, self.lagging_s = 0.0, {}
@@ -210,6 +213,13 @@ class FakeSite(FakeCluster):
         for machine in self.planes():
             machine.manifests.pop("etcd")
             machine.components.pop("etcd")
+
+    def snapshot(self, machine, data=None):
+        """Return a snapshot of the running member on a host, or of a data directory that is not in use."""
+        if data is None:
+            data = Data("", self.revision, tuple(each["alarm"] for each in self.alarms), (self.kubernetes, self.stored))
+        self.configurations[data.revision] = data.configuration
+        return snapshot_of(machine.name, data.revision, data.alarms)
 
     def destination(self, url, node, life):
         """Return a local directory. One on a node is unavailable while the node is down."""

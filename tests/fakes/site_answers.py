@@ -14,6 +14,7 @@ from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
+from orchestrator.maintenance.components.static_pod_steps import RESTORE
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
 from orchestrator.maintenance.packages.hold_steps import HOLDS
 from orchestrator.maintenance.system.command_steps import SHUTDOWN, WORKING_DIRECTORY
@@ -46,6 +47,7 @@ def answer(machine, query, words, since):
         ETCD_ELSEWHERE: lambda: _etcd_elsewhere(machine),
         ETCD_HOST: lambda: _etcd_host(machine),
         RESTORE_TOOL: lambda: _section("tool", text="/proc/548/root/usr/local/bin/etcdutl"),
+        RESTORE: lambda: machine.etcd.describe(_section, *words),
         ETCD_KEYS: lambda: _section("keys", text=machine.listed_keys) + _section("end", text=""),
         ETCD_HASH: lambda: _etcd_hash(machine, int(words[0])),
         MEMBERSHIP: lambda: _membership(machine, words),
@@ -345,7 +347,7 @@ def _etcd_host(machine):
     if machine.up("etcd"):
         flags = {
             "name": machine.name,
-            "data-dir": "/var/lib/etcd",
+            "data-dir": machine.data_dir,
             "wal-dir": "",
             "listen-client-urls": f"{local},{_client(machine)}",
             "advertise-client-urls": _client(machine),
@@ -360,9 +362,10 @@ def _etcd_host(machine):
         found += _section("status", text=json.dumps([_status(machine, local)]))
         found += _section("health", text=json.dumps([_health(machine, local)]))
         found += _section("metrics", text="")
+        found += _section("defragmented", text=str(machine.etcd.defragmented_at or ""))
     if manifest:
         disk = f"/dev/vda 270553174016 53954486272 {machine.free_bytes} 56% /var"
-        found += _section("data", "/var/lib/etcd", text=f"0 0 700 ?\nno\n{disk}\n129916928\nmember")
+        found += _section("data", machine.data_dir, text=f"0 0 700 ?\nno\n{disk}\n129916928\nmember")
     return found + _section("end", text="")
 
 
@@ -372,7 +375,11 @@ def _etcd_hash(machine, revision):
     fault = machine.faults.get("etcd")
     digest = hashlib.sha256(f"{revision} {fault == 'differs'}".encode()).digest()
     at = machine.faults.get("hash", revision)
-    reported = {"hash": int.from_bytes(digest[:4], "big"), "hash_revision": at, "compact_revision": 1}
+    reported = {
+        "hash": int.from_bytes(digest[:4], "big"),
+        "hash_revision": at,
+        "compact_revision": machine.etcd.compacted,
+    }
     answer = [{"Endpoint": "https://127.0.0.1:2379", "HashKV": reported}]
     # A learner does not serve it.
     said = "" if fault in ("mute", "learner") or at is None else json.dumps(answer)

@@ -31,6 +31,7 @@ from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELE
 from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 from tests.fakes.scripts import unchained
+from tests.fakes.site_etcd import EtcdOnHost
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
 ENDPOINT = "https://api.example.org:6443"
@@ -72,13 +73,15 @@ def static_of(name, version):
 
 
 @lru_cache(maxsize=4096)
-def snapshot_of(node, revision):
-    """A snapshot of the member on a node, with etcd at a revision."""
+def snapshot_of(node, revision, alarms=()):
+    """A snapshot of the member on a node, with etcd at a revision. Alarms are given by their numbers."""
     keys = boltfiles.Keys()
     keys.main = revision - len(KEYS)
     for key in KEYS if revision else ():
         keys.put(key)
-    return boltfiles.snapshot(keys.pairs, members=[(b"8e9e05c52164694d", boltfiles.member(name=node))])
+    members = [(b"8e9e05c52164694d", boltfiles.member(name=node))]
+    rows = [(boltfiles.field(1, boltfiles.MEMBER) + boltfiles.field(2, alarm), b"") for alarm in alarms]
+    return boltfiles.snapshot(keys.pairs, members=members, alarm=rows)
 
 
 @lru_cache(maxsize=64)
@@ -196,11 +199,12 @@ class FakeMachine:
         self.system = FakeSystem()
         self.off_at = 0.0
         self.old_pods = set()
+        self.etcd = EtcdOnHost(self)
         self._gone = []
 
     @property
     def plane(self):
-        return bool(self.manifests)
+        return bool(self.manifests or self.etcd.aside)
 
     @property
     def server(self):
@@ -524,6 +528,8 @@ class FakeMachine:
 
     def carry_out(self, argv):  # noqa: C901, PLR0912  one case for each command
         """Run a command that exits immediately. Return rc, stdout and stderr."""
+        if (result := self.etcd.carry_out(list(argv))) is not None:
+            return result
         match list(argv):
             case ["sh", "-c", script, "sh", path, _, needed, _] if script == _SAVE:
                 return self._save(path, int(needed))
@@ -574,7 +580,7 @@ class FakeMachine:
         self.left.add(path.removeprefix(f"{LEFT}/").partition("/")[0])
         if self.free_bytes < needed:
             return 5, b"", f"{directory} has {self.free_bytes} bytes free; the snapshot needs {needed}\n".encode()
-        content = snapshot_of(self.name, 0 if fault == "empty" else self.site.revision)
+        content = snapshot_of(self.name, 0) if fault == "empty" else self.site.snapshot(self)
         strange = {"application's": b"order/1", "elsewhere": b"/prod/east/pods/shop/web-1"}
         if fault in strange:
             content = boltfiles.snapshot(boltfiles.Keys().put(strange[fault]).pairs)

@@ -72,6 +72,16 @@ class Rules:
         enough = len(planes) == 1 or len(living) >= quorum(len(planes))
         self._demand(enough, f"etcd of {machine.name} stops, and only {living} live")
 
+    def etcd_stops_for_a_restore(self, machine):
+        """Source: Kubernetes, "Restoring an etcd cluster": all API servers stop first."""
+        serving = [m.name for m in self._site.planes() if "kube-apiserver" in m.components]
+        self._demand(not serving, f"etcd of {machine.name} stops while API servers run on {serving}")
+
+    def etcd_starts(self, machine):
+        """A member never starts while another host has different data: they would be two clusters."""
+        tokens = {m.name: m.etcd.live.token for m in self._site.planes()}
+        self._demand(len(set(tokens.values())) == 1, f"etcd of {machine.name} starts, and the data differs: {tokens}")
+
     def uncordons(self, node):
         """Another owner's cordon is never removed."""
         mine = not node.unschedulable or (node.cordon is not None and node.cordon.owner == self.owner)

@@ -74,7 +74,7 @@ class World:
         life = life or Life()
         place = self.place(run)
         with Journal.create(place, run, plan, meta=self.meta, wall=self.clock.wall, write=life.write) as record:
-            self._execute(record, life, **how)
+            self.execute(record, life, **how)
 
     def resume(self, run="run-1", *, life=None, **how):
         """As `App.resume`."""
@@ -84,7 +84,7 @@ class World:
             raise Refused(f"run {run} was released", remedy="start a new run")
         if not known.ended:
             with Journal.open(self.place(run), self.clock.wall, life.write) as record:
-                self._execute(record, life, resumed=True, **how)
+                self.execute(record, life, resumed=True, **how)
 
     def proceed(self, plan, life=None):
         """Recover as a user does after a crash: resume the last run, or start again if no plan was written."""
@@ -105,11 +105,13 @@ class World:
                 self.start(plan, run=by, life=life, **how)
             record.mark("released")
 
-    def _execute(
-        self, record, life, *, resumed=False, stop=None, sink=None, holder="ann@laptop", leases=None, actions=None
-    ):
+    def execute(
+        self, record, life, *, resumed=False, stop=None, sink=None, holder="ann@laptop", leases=None, actions=None,
+        writer=None,
+    ):  # fmt: skip
+        """Run the plan of an open journal through the real runner."""
         self.leases.life = life
-        self.writer = self.cluster.writer(life)
+        self.writer = writer or self.cluster.writer(life)
         actions = actions or self.actions
         try:
             runner.execute(
