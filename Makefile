@@ -18,11 +18,8 @@ DOCKER ?= $(shell command -v docker || command -v podman)
 STAGES = bash lab/files/stages.sh "$(MAKE)"
 PYTEST := $(BIN)/pytest -q -n auto
 BY_MODULE := --dist loadscope --no-loadscope-reorder
-# pyproject.toml explains the markers.
-PRIVILEGED := lab or root or compiled
-WITHOUT_ROOT := not ($(PRIVILEGED) or lab_full)
-NEWEST = $$($(BIN)/python -c 'from lab.versions import NEWEST; print(NEWEST)')
-.PHONY: help setup demo demo-upgrade test test-nodes lab-full check lint types unit api lab lab-down bench screens picture docs image lock clean
+.PHONY: help setup demo demo-upgrade check test test-nodes lab-full suites suite-next suite lint types unit api lab \
+  lab-down bench screens picture docs image lock clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -43,16 +40,27 @@ demo: $(RUNS) ## show a drain on simulated nodes, in about a minute (CONTEXT=…
 demo-upgrade: $(RUNS) ## show a drain and an upgrade on real nodes (YES=1 skips the prompt; IMAGE=… TO=… set the node images)
 	@$(BIN)/python -m lab demo-upgrade $(if $(IMAGE),--image $(IMAGE)) $(if $(TO),--to $(TO)) $(if $(YES),--yes)
 
-test: ## run all checks and tests that need no root, Go or Docker
-	+@$(STAGES) setup lint types covered without-root
+check: $(READY) ## run lint, types, the unit tests and the quick scenarios; use before each commit
+	+@$(MAKE) --no-print-directory -j2 lint types-linux
+	+@$(MAKE) --no-print-directory unit
+
+test: ## also run all scenarios, the contracts, the essential API tests and an install; needs no root, Go or Docker
+	+@$(STAGES) setup static covered without-root
 
 test-nodes: ## run the exercises and a short test for each command that changes a host; needs root on Debian
-	+@$(STAGES) setup node-images with-root
+	+@$(STAGES) setup node-images exercises
 
-lab-full: ## run all remaining tests; takes hours, and continues where it stopped on the same commit
-	+@KEEP_GOING=1 $(STAGES) setup full-matrices full-api full-nodes full-newest-api full-newest-etcd
+lab-full: $(READY) ## run every suite and journey that has not passed on this commit, the most due first; takes hours
+	@$(BIN)/python -m lab suites all
 
-check: lint types unit ## run lint, types and the quick tests; use before each commit
+suites: $(READY) ## list the suites and journeys with their latest results, the most due first
+	@$(BIN)/python -m lab suites list
+
+suite-next: $(READY) ## run the suite that is most due, on a separate checkout of the last commit
+	@$(BIN)/python -m lab suites next
+
+suite: $(READY) ## run the suites in NAME="…" in the same way
+	@$(BIN)/python -m lab suites run $(or $(NAME),$(error pass NAME=…; `make suites` lists the names))
 
 lint: $(READY) ## check formatting, lint and import contracts, and run ShellCheck
 	$(BIN)/ruff format --check .
@@ -66,41 +74,29 @@ types: $(READY) ## run mypy for Linux and for macOS
 types-%:
 	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
 
-unit: $(READY) ## run the unit and scenario tests, without the matrices
-	$(PYTEST) tests/unit tests/scenario --dist worksteal -m "not matrix"
+unit: $(READY) ## run the unit tests and the quick scenarios
+	$(PYTEST) tests/unit tests/scenario --dist worksteal -m "not (slow or matrix or suite)"
 
-api: $(READY) ## run the contract and API tests on a prebuilt control plane
-	$(PYTEST) tests/contract tests/api $(BY_MODULE) -m "$(WITHOUT_ROOT)"
+api: $(READY) ## run the contracts and the essential API tests on a prebuilt control plane
+	$(PYTEST) tests/api tests/contract $(BY_MODULE) -m "not suite"
 
-# The stages of `test`, `test-nodes` and `lab-full`.
+# The stages of `test` and `test-nodes`.
+
+static: $(READY)
+	+@$(MAKE) --no-print-directory -j2 types-linux types-darwin lint
 
 covered: $(READY)
-	$(PYTEST) tests/unit --dist worksteal --cov --cov-report=
+	$(PYTEST) tests/unit --dist worksteal -m "not suite" --cov --cov-report=
 	@$(BIN)/coverage report --include="$$($(BIN)/python -m lab.pure)" --fail-under=100 --show-missing --skip-covered
 
 without-root: $(READY)
-	$(PYTEST) tests/install tests/api tests/contract tests/hosts tests/scenario $(BY_MODULE) -m "$(WITHOUT_ROOT)"
+	$(PYTEST) tests/api tests/install tests/contract tests/hosts tests/scenario $(BY_MODULE) -m "not suite"
 
 node-images: $(READY)
 	@$(BIN)/python -m lab prepare
 
-with-root: $(READY)
-	$(PYTEST) -n 2 tests/lab tests/hosts tests/api $(BY_MODULE) -m "($(PRIVILEGED)) and not lab_full"
-
-full-matrices: $(READY)
-	MATRICES=whole $(PYTEST) --resume $@ tests/unit tests/scenario --dist worksteal
-
-full-api: $(READY)
-	$(BIN)/pytest --resume $@ tests/hosts tests/api -m lab_full
-
-full-nodes: $(READY)
-	$(BIN)/pytest --resume $@ tests/lab -m lab_full
-
-full-newest-api: $(READY)
-	LAB_VERSION=$(NEWEST) $(BIN)/pytest --resume $@ tests/contract tests/api --ignore tests/api/test_versions.py
-
-full-newest-etcd: $(READY)
-	LAB_VERSION=$(NEWEST) $(BIN)/pytest --resume $@ tests/lab/test_etcd_backups.py tests/lab/test_etcd_restore.py
+exercises: $(READY)
+	$(BIN)/pytest -q tests/lab/test_exercises.py
 
 lab: $(READY) ## start a real cluster: 1 control plane node, 2 workers
 	$(BIN)/python -m lab up

@@ -17,6 +17,7 @@ from lab.demo import cli as demo
 from lab.errors import LabError
 from lab.processes import run
 from lab.state import Shape
+from lab.suites import cli as suites
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -45,7 +46,7 @@ def _parser() -> argparse.ArgumentParser:
     _add_cluster_commands(commands)
     _add_node_commands(commands)
     _add_machine_commands(commands)
-    for part in (api, demo, bench):
+    for part in (api, demo, bench, suites):
         part.add(commands)
     return parser
 

@@ -1,4 +1,4 @@
-"""Run a command on a pseudo-terminal of 80 columns, and read its screen as a person would see it."""
+"""Run a command on a pseudo-terminal, and read its screen as a person would see it."""
 
 from __future__ import annotations
 
@@ -20,17 +20,21 @@ _QUESTION = "[y/N]"
 
 
 def record(
-    argv: Sequence[str], environ: Mapping[str, str], on_change: Callable[[list[str]], str] = lambda _: ""
+    argv: Sequence[str],
+    environ: Mapping[str, str],
+    on_change: Callable[[list[str]], str] = lambda _: "",
+    *,
+    columns: int = COLUMNS,
 ) -> tuple[int, list[str]]:
     """Run a command to completion. Return its exit code and the lines that remain on the screen.
 
     `on_change` gets the lines whenever they change, and returns what to type.
     """
-    screen = pyte.Screen(COLUMNS, _ROWS)
+    screen = pyte.Screen(columns, _ROWS)
     stream = pyte.ByteStream(screen)
     ours, theirs = pty.openpty()
-    termios.tcsetwinsize(theirs, (_ROWS, COLUMNS))
-    environ = {**environ, "TERM": "xterm", "COLUMNS": str(COLUMNS)}
+    termios.tcsetwinsize(theirs, (_ROWS, columns))
+    environ = {**environ, "TERM": "xterm", "COLUMNS": str(columns)}
     with subprocess.Popen(argv, env=environ, stdin=theirs, stdout=theirs, stderr=theirs) as process:
         os.close(theirs)
         while output := _read(ours):
@@ -55,7 +59,7 @@ def _read(terminal: int) -> bytes:
 
 def _lines(screen: pyte.Screen) -> list[str]:
     shown = [
-        "".join(screen.buffer[row][column].data for column in range(COLUMNS)).rstrip()
+        "".join(screen.buffer[row][column].data for column in range(screen.columns)).rstrip()
         for row in range(screen.cursor.y + 1)
     ]
     return "\n".join(shown).rstrip().splitlines()

@@ -19,21 +19,17 @@ from lab.processes import usable_cores
 from orchestrator.cli import command_line
 from tests.api.command import Command
 
-pytest_plugins = ["tests.resuming"]
-
 #: `make lab-full` repeats the tests of the API on the newest release, with the etcd that its kubeadm starts.
 API_VERSION = os.environ.get("LAB_VERSION", versions.API_TIER)
 #: Otherwise control planes have a prebuilt etcd, which is older, unless their tests are marked `compiled`.
 READY_MADE = "LAB_VERSION" not in os.environ
-#: Modules that share a control plane, one per test process. What they leave behind affects no other module.
-SHARING = {
-    f"tests/{name}.py"
-    for name in (
-        "contract/test_cluster_contract", "contract/test_leases_contract", "api/test_drain",
-        "api/test_drain_applications", "api/test_kill", "api/test_play", "api/test_written", "api/test_leadership",
-        "api/test_credentials", "api/test_drain_order", "api/test_forecast",
-    )
-}  # fmt: skip
+#: `make test` leaves out tests with these markers, and API tests that are not `essential`.
+OUTSIDE_MAKE_TEST = {"root", "compiled", "lab", "lab_full"}
+#: Test IDs that begin like this run in one process, so that they use one cluster at a time.
+LANES = {
+    "real nodes": ("tests/lab/", "tests/journeys/"),
+    "control plane": ("tests/api/", "tests/contract/test_cluster_contract", "tests/contract/test_leases_contract"),
+}
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Started in the background of a shell: commands that the tests start would ignore Ctrl-C as well.
@@ -77,11 +73,20 @@ def screen(snapshot):
     return snapshot.use_extension(ScreenFile)
 
 
+def pytest_addoption(parser):
+    journeys = parser.getgroup("journeys")
+    journeys.addoption("--from-stage", metavar="NAME", help="continue at this stage, on the cluster that was kept")
+    journeys.addoption("--keep-going", action="store_true", help="run the remaining stages after one has failed")
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     for item in items:
         if "screen" in item.fixturenames:
             item.add_marker("screen")
+        markers = {marker.name for marker in item.iter_markers()}
+        if markers & OUTSIDE_MAKE_TEST or ("api" in markers and "essential" not in markers):
+            item.add_marker("suite")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -118,10 +123,13 @@ def pytest_xdist_auto_num_workers():
 
 
 class Lanes(LoadScopeScheduling):
-    """One process runs all tests on real nodes, so only one cluster is up at a time. Others are grouped by module."""
+    """Gives each of `LANES` to one process. Other tests are grouped by module."""
 
     def _split_scope(self, nodeid):
-        return "real nodes" if nodeid.startswith("tests/lab/") else super()._split_scope(nodeid)
+        for lane, prefixes in LANES.items():
+            if nodeid.startswith(prefixes):
+                return lane
+        return super()._split_scope(nodeid)
 
 
 def pytest_xdist_make_scheduler(config, log):
@@ -143,15 +151,16 @@ def control_plane(scratch, version=API_VERSION, *, ready_made=READY_MADE, **feat
 
 @pytest.fixture(scope="session")
 def shared_plane(tmp_path_factory):
-    """The control plane of the modules in SHARING."""
+    """The only control plane of `make test`. What an essential test leaves on it must not affect the others."""
     with control_plane(tmp_path_factory.mktemp("plane")) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
 def plane(request, tmp_path_factory):
-    """A control plane for the tests of a module."""
-    if request.node.nodeid in SHARING:
+    """A control plane for the tests of a module: the shared one, unless a selected test belongs to a suite."""
+    selected = [item for item in request.session.items if item.path == request.path]
+    if not any(item.get_closest_marker("suite") for item in selected):
         yield request.getfixturevalue("shared_plane")
         return
     ready_made = READY_MADE and not request.node.get_closest_marker("compiled")

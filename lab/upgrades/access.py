@@ -107,6 +107,12 @@ class Api:
             connection.request("GET", path)
             return json.loads(_accepted(connection.getresponse(), path).read())
 
+    def create(self, path: str, document: object, *, timeout_s: float = 10.0) -> None:
+        """Create an object in the collection at a path. Raises the same errors as `get`."""
+        with closing(self._connection(timeout_s)) as connection:
+            connection.request("POST", path, json.dumps(document), {"Content-Type": "application/json"})
+            _accepted(connection.getresponse(), path)
+
     def lines(self, path: str, *, timeout_s: float) -> Iterator[Any]:
         """Yield the JSON documents of a streaming response, such as a watch. Raises the same errors as `get`."""
         with closing(self._connection(timeout_s)) as connection:
@@ -119,7 +125,7 @@ class Api:
 
 
 def _accepted(answer: http.client.HTTPResponse, path: str) -> http.client.HTTPResponse:
-    if answer.status != 200:
+    if answer.status not in (200, 201):
         said = answer.read(256).decode(errors="replace")
-        raise LabError(f"GET {path}: {answer.status} {said}", remedy="see the API server's log")
+        raise LabError(f"{path}: {answer.status} {said}", remedy="see the API server's log")
     return answer

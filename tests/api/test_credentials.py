@@ -35,6 +35,7 @@ def problem(said):
     return said.stderr
 
 
+@pytest.mark.essential
 def test_a_certificate_of_an_administrator_is_enough(plane, command_as):
     command = command_as("admin", with_certificate(plane.clients.client("admin", ["system:masters"])))
 
@@ -53,12 +54,14 @@ def test_expired_certificate_is_reported_with_its_expiry(plane, command_as):
     assert "the client certificate expired on 20" in said
 
 
+@pytest.mark.essential
 def test_unknown_token_is_rejected(command_as):
     said = problem(command_as("stranger", {"token": "no-such-token"})("drain", "n1", code=12))
 
     assert "context lab-api" in said
 
 
+@pytest.mark.essential
 def test_missing_permission_is_reported(plane, command_as):
     command = command_as("visitor", with_certificate(plane.clients.client("visitor")))
 
@@ -68,6 +71,7 @@ def test_missing_permission_is_reported(plane, command_as):
     assert "orchestrator help rbac" in said
 
 
+@pytest.mark.essential
 def test_server_with_an_untrusted_certificate_is_not_contacted(plane, tmp_path):
     (tmp_path / "other").mkdir()
     other = keys.CertificateAuthority(tmp_path / "other").certificate

@@ -15,6 +15,7 @@ from tests.api.conftest import Observer
 pytestmark = pytest.mark.api
 
 
+@pytest.mark.essential
 def test_a_drain_moves_every_pod_and_leaves_nothing_behind_but_a_cordon_with_its_owner(world, orchestrator):
     world.deploy("web", 20)
 
@@ -28,6 +29,7 @@ def test_a_drain_moves_every_pod_and_leaves_nothing_behind_but_a_cordon_with_its
     assert {stat.S_IMODE(path.stat().st_mode) for path in orchestrator.runs.iterdir()} == {0o700}
 
 
+@pytest.mark.essential
 def test_a_refused_drain_lists_every_pod_with_every_reason_and_changes_nothing(world, orchestrator, requests):
     world.deploy("web", 2)
     world.put("alone", "n1")
@@ -43,6 +45,7 @@ def test_a_refused_drain_lists_every_pod_with_every_reason_and_changes_nothing(w
     assert len(world.pods("n1")) == 4
 
 
+@pytest.mark.essential
 def test_dry_run_changes_nothing_and_reports_pending_work(world, orchestrator, requests):
     world.deploy("web", 3)
 
@@ -53,6 +56,7 @@ def test_dry_run_changes_nothing_and_reports_pending_work(world, orchestrator, r
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.essential
 def test_server_dry_run_checks_every_eviction_and_evicts_nothing(world, orchestrator, requests):
     world.deploy("web", 3, budget={"maxUnavailable": 0})
 
@@ -81,6 +85,7 @@ def test_server_dry_run_of_an_uncordon_is_checked_by_the_server(world, orchestra
     assert world.cordoned("n1")
 
 
+@pytest.mark.essential
 def test_nothing_is_done_twice(world, orchestrator, requests):
     world.deploy("web", 3)
     orchestrator("drain", "n1")
@@ -92,6 +97,7 @@ def test_nothing_is_done_twice(world, orchestrator, requests):
     assert len(requests.changing()) == asked
 
 
+@pytest.mark.essential
 def test_pdb_is_respected_throughout_the_drain(world, orchestrator):
     world.deploy("web", 20, budget={"maxUnavailable": "10%"})
 
@@ -127,6 +133,7 @@ def test_pods_that_exhaust_a_pdb_are_reported(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.essential
 def test_a_stopped_drain_is_resumed_once_the_pdb_has_room(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator("drain", "n1", "--timeout", "1s", code=30)
@@ -168,6 +175,7 @@ def test_pods_are_deleted_despite_their_pdb_if_evictions_are_disabled(world, orc
     assert not [uri for _, uri, _ in requests.changing() if uri.endswith("/eviction")]
 
 
+@pytest.mark.essential
 def test_both_tools_leave_the_same_pods(world, plane, orchestrator):
     _mixed(world, "n1")
     _mixed(world, "n2")
@@ -189,6 +197,7 @@ def _mixed(world, node):
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.essential
 def test_a_second_run_is_refused_with_the_holders_name(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator.start("drain", "n1", "--owner", "ann@ops", "--timeout", "60s")
@@ -201,6 +210,7 @@ def test_a_second_run_is_refused_with_the_holders_name(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.essential
 def test_killed_run_does_not_block_other_runs_on_the_same_machine(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1", "--timeout", "60s")
@@ -216,6 +226,7 @@ def test_killed_run_does_not_block_other_runs_on_the_same_machine(world, orchest
 
 
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.essential
 def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orchestrator, requests):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1")
@@ -234,6 +245,7 @@ def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orches
 
 @pytest.mark.parametrize("sign", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.usefixtures("despite_never")
+@pytest.mark.essential
 def test_a_signal_stops_a_drain_within_seconds_and_the_run_continues_later(world, orchestrator, sign):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1")
@@ -283,6 +295,7 @@ def test_an_api_server_that_never_answers_does_not_outlast_the_deadline(world, p
     assert code in (21, 30), orchestrator.stderr
 
 
+@pytest.mark.essential
 def test_another_owners_cordon_is_only_undone_on_request(world, orchestrator):
     orchestrator("cordon", "n1", "--owner", "ann@ops", "--reason", "bad memory")
 
@@ -306,6 +319,7 @@ def test_events_are_json_lines_when_asked_for(world, orchestrator):
     assert "drain.progress" in names
 
 
+@pytest.mark.essential
 def test_status_describes_the_cluster(world, orchestrator):
     world.deploy("web", 3)
     world.deploy("db", 1, budget={"minAvailable": 1})

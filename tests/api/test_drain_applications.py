@@ -99,6 +99,7 @@ def dns(world):
     return name
 
 
+@pytest.mark.essential
 def test_a_workload_without_a_pdb_keeps_a_ready_pod_until_another_is_ready(world, dns, orchestrator):
     run = orchestrator.start("drain", "n1")
     world.until("it to wait", lambda: f"new {dns} pod" in orchestrator.stderr)

@@ -52,6 +52,7 @@ def one_line(text):
     return " ".join(text.split())
 
 
+@pytest.mark.essential
 def test_a_pdb_that_can_never_open_stops_the_drain_before_any_of_six_pods_is_evicted(world, orchestrator, requests):
     world.deploy("web", 4)
     world.deploy("search", 1, budget={"minAvailable": 1})
@@ -91,6 +92,7 @@ def test_only_pod_of_a_webhook_blocks_the_drain_and_really_would_not_come_back(w
     assert world.pods() == []
 
 
+@pytest.mark.essential
 def test_unschedulable_pods_block_the_drain_and_saved_files_give_the_same_forecast(
     world, database, plane, orchestrator
 ):

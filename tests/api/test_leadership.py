@@ -13,6 +13,7 @@ KUBECTL = """shift 2; exec {kubectl} --kubeconfig={kubeconfig} $(echo "$@" | sed
 
 
 @pytest.mark.parametrize(("holder", "kept"), [("cp-1", False), ("another-host", True)])
+@pytest.mark.essential
 def test_lease_held_by_this_host_loses_its_holder(plane, load, tmp_path, holder, kept):
     rest = {"leaseDurationSeconds": 15}
     spec = {"holderIdentity": f"{holder}_1b2c", **rest}

@@ -69,6 +69,7 @@ def _binding(role, name):
 
 
 @pytest.mark.parametrize("command", CALLS)
+@pytest.mark.essential
 def test_a_command_works_with_its_documented_role(world, user, command):
     world.deploy("web", 2, budget={"maxUnavailable": 1}, moves=True)
 
@@ -163,6 +164,7 @@ def test_a_restore_works_with_the_roles_of_a_scheduled_playbook(user, tmp_path):
     assert {found["outcome"] for found in second["resources"]} == {"recreated"}
 
 
+@pytest.mark.essential
 def test_a_namespace_that_exists_is_restored_with_permissions_for_that_namespace(world, user, load, tmp_path):
     load.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "own"}})
     (tmp_path / "own.json").write_text(_restored("own"))

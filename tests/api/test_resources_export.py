@@ -68,6 +68,7 @@ def manifests(directory):
     return {path: re.sub(rb"(?m)^(# |cluster: ).*\n", b"", content) for path, content in files(directory).items()}
 
 
+@pytest.mark.essential
 def test_two_exports_are_identical_and_kubectl_applies_them_unchanged(filled, load, orchestrator, tmp_path):
     first, second, third = (tmp_path / name for name in ("first", "second", "third"))
     orchestrator("resources", "export", str(first))

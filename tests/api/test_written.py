@@ -32,6 +32,7 @@ def ingress(load):
     load.delete([f"{path}/shop"])
 
 
+@pytest.mark.essential
 def test_managed_fields_record_the_version_in_which_an_object_was_written(reader, ingress):
     (one,) = reader.field_manager_uses([INGRESSES, "networking.k8s.io/v1beta1"])
 

@@ -255,4 +255,7 @@ def fake(request):
 
 
 #: Functions from pytest's `request` to a context manager that gives a Harness. Those of real things are marked `api`.
-HARNESSES = [pytest.param(fake, id="fake"), pytest.param(real, id="real", marks=pytest.mark.api)]
+HARNESSES = [
+    pytest.param(fake, id="fake"),
+    pytest.param(real, id="real", marks=[pytest.mark.api, pytest.mark.essential]),
+]

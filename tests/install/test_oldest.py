@@ -12,6 +12,8 @@ from lab.installation import PYPROJECT, find_python, install_oldest, supported_p
 from tests.install.harness import Installation
 from tests.install.suite import InstalledProgram
 
+pytestmark = pytest.mark.lab_full
+
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):

@@ -47,6 +47,7 @@ def test_guide_lists_the_tested_platforms_and_python_versions():
 
 
 @pytest.mark.parametrize("source", ["pyproject.toml", "requirements/dev.txt"])  # the other lock files are subsets
+@pytest.mark.lab_full
 def test_every_dependency_has_a_wheel_for_every_platform(source):
     """`pip download --only-binary --platform` would not show this.
 

@@ -19,6 +19,8 @@ from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.world import World, drain
 
+pytestmark = pytest.mark.slow
+
 NODES = ("node-1", "node-2", "node-3")
 BEFORE = {"node-1": None, "node-2": "bob@desk", "node-3": None, "spare-1": None, "spare-2": None}
 DRAINED = {**BEFORE, "node-1": "ann@laptop", "node-3": "ann@laptop"}

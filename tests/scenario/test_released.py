@@ -170,6 +170,7 @@ def test_released_runs_are_listed_with_their_states(run):
     assert {name: state for name, state in states.items() if state != "finished"} == others
 
 
+@pytest.mark.slow
 def test_a_released_run_is_resumed(run, cluster):
     resumed = run("resume", STOPPED)
 
@@ -207,6 +208,7 @@ def test_a_released_plan_of_an_upgrade_is_carried_out_and_resumed(tmp_path):
     assert world.shortcomings("1.37.2") == []
 
 
+@pytest.mark.slow
 def test_a_released_plan_to_replace_a_member_of_etcd_is_carried_out(tmp_path):
     world = RingWorld(tmp_path)
 

@@ -178,6 +178,7 @@ def test_a_context_that_does_not_exist_suggests_the_closest_one(run, cluster):
     fails(run("status", "--context", "stud"), 2, "'stud'", "stub?")
 
 
+@pytest.mark.slow
 def test_a_server_that_is_down_is_one_error_with_how_often_it_was_tried(run, cluster):
     cluster().down()
 
@@ -264,6 +265,7 @@ def test_a_drain_that_finds_nothing_to_do_changes_nothing(run, cluster):
     assert run("drain", "node/n1").out == "node/n1 already drained\n"
 
 
+@pytest.mark.slow
 def test_deletion_instead_of_eviction_is_asked_of_the_pods_themselves(run, cluster):
     api = cluster(pods=[wire.pod("a")], budgets=[wire.budget()])
 
@@ -374,6 +376,7 @@ def test_nodes_that_are_named_one_by_one_are_cordoned_and_uncordoned_without_a_q
     assert not any(node["spec"].get("unschedulable") for node in api.nodes.values())
 
 
+@pytest.mark.slow
 def test_several_nodes_with_yes_are_done_in_order(run, cluster):
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a"), wire.pod("b", on="n2")])
 
@@ -452,6 +455,7 @@ def refused_drain(run, api):
     api.on("POST", eviction)
 
 
+@pytest.mark.slow
 def test_a_drain_that_is_late_exits_with_30_and_how_to_resume_and_undo(run, cluster):
     result = failed_drain(run, cluster(pods=[wire.pod("a")]))
 
@@ -463,6 +467,7 @@ def test_a_drain_that_is_late_exits_with_30_and_how_to_resume_and_undo(run, clus
     assert "budget web" in " ".join(result.err.split())
 
 
+@pytest.mark.slow
 def test_a_run_that_failed_is_resumed_and_then_there_is_nothing_left_to_do(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     refused_drain(run, api)
@@ -476,6 +481,7 @@ def test_a_run_that_failed_is_resumed_and_then_there_is_nothing_left_to_do(run, 
     assert "finished" in run("runs").out
 
 
+@pytest.mark.slow
 def test_a_run_that_failed_is_undone_and_cannot_be_resumed_then(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     failed_drain(run, api)
@@ -489,6 +495,7 @@ def test_a_run_that_failed_is_undone_and_cannot_be_resumed_then(run, cluster):
     assert not api.nodes["n1"]["spec"]
 
 
+@pytest.mark.slow
 def test_a_run_that_was_killed_just_now_is_undone_though_it_still_has_the_lock(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     name = RUN.search(failed_drain(run, api).err)[0]
@@ -522,6 +529,7 @@ def test_a_request_to_stop_that_comes_with_the_last_step_exits_with_130_too(clus
     assert ["Ctrl-C" in line for line in heard] == [True]
 
 
+@pytest.mark.slow
 def test_last_is_the_run_that_is_open_not_what_came_after_it(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     refused_drain(run, api)
@@ -535,6 +543,7 @@ def test_last_is_the_run_that_is_open_not_what_came_after_it(run, cluster):
     assert "uncordon-" in none_open.err
 
 
+@pytest.mark.slow
 def test_an_undo_is_never_undone_and_says_what_it_did(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     failed_drain(run, api)
@@ -548,6 +557,7 @@ def test_an_undo_is_never_undone_and_says_what_it_did(run, cluster):
     assert not api.nodes["n1"]["spec"]
 
 
+@pytest.mark.slow
 def test_an_undo_that_leaves_a_node_cordoned_says_whose_cordon_that_is(run, cluster):
     record = json.dumps({"owner": "sam", "reason": "fan", "run": "x", "at": 1.0})
     failed_drain(run, cluster(nodes=[wire.node(unschedulable=True, cordon=record)], pods=[wire.pod("a")]))
@@ -558,6 +568,7 @@ def test_an_undo_that_leaves_a_node_cordoned_says_whose_cordon_that_is(run, clus
     assert "sam (fan)" in " ".join((result.out + result.err).split())
 
 
+@pytest.mark.slow
 def test_a_run_of_another_cluster_is_not_continued_on_this_one(run, cluster, tmp_path):
     first = cluster(pods=[wire.pod("a")])
     failed_drain(run, first)
@@ -573,6 +584,7 @@ def test_a_run_of_another_cluster_is_not_continued_on_this_one(run, cluster, tmp
     assert second.changes() == []
 
 
+@pytest.mark.slow
 def test_a_run_is_resumed_with_its_original_kubeconfig_if_no_other_is_given(run, cluster, tmp_path, monkeypatch):
     api = cluster(pods=[wire.pod("a")])
     failed_drain(run, api)
@@ -660,6 +672,7 @@ def test_a_run_notes_where_hosts_are_and_a_resume_without_an_api_server_finds_th
     assert runs.owner_process_dead(cordon.run)
 
 
+@pytest.mark.slow
 def test_runs_are_listed_for_people_and_for_programs(run, cluster):
     failed_drain(run, cluster(pods=[wire.pod("a")]))
 
@@ -697,6 +710,7 @@ def test_every_result_is_a_document_of_its_shape(run, cluster, words, kind, form
     assert msgspec.convert(document, type=output_page.documents()[kind]).kind == kind
 
 
+@pytest.mark.slow
 def test_progress_for_programs_is_one_json_object_a_line(run, cluster):
     cluster(pods=[wire.pod("a")])
 
@@ -755,6 +769,7 @@ def all_of(screen):
     return shown.decode()
 
 
+@pytest.mark.slow
 def test_on_a_terminal_several_nodes_are_asked_for_and_the_cursor_comes_back(cluster, monkeypatch):
     monkeypatch.setenv("TERM", "xterm-256color")
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a"), wire.pod("b", on="n2")])
@@ -774,6 +789,7 @@ def test_on_a_terminal_several_nodes_are_asked_for_and_the_cursor_comes_back(clu
     assert api.pods == {}
 
 
+@pytest.mark.slow
 def test_the_user_sees_the_plan_first_however_quiet_the_command_is(cluster):
     cluster(nodes=two_nodes())
     screen, terminal = pty.openpty()
@@ -813,6 +829,7 @@ def test_another_name_than_the_clusters_is_answered_with_the_name_to_type(cluste
     assert api.changes() == []
 
 
+@pytest.mark.slow
 def test_the_reader_of_the_result_may_leave_early(cluster):
     cluster()
     reading, writing = os.pipe()
@@ -825,6 +842,7 @@ def test_the_reader_of_the_result_may_leave_early(cluster):
     assert (command.returncode, err) == (141, "")
 
 
+@pytest.mark.slow
 def test_ctrl_c_while_the_cluster_is_read_exits_with_130_in_one_word(cluster):
     api = cluster()
     api.on("GET", "/api/v1/nodes", Silence())
@@ -919,6 +937,7 @@ def test_when_the_time_to_wait_is_up_the_result_is_shown_with_20(run, cluster, t
     assert 'kind="node_cordoned"} 1\n' in (tmp_path / "status.prom").read_text()
 
 
+@pytest.mark.slow
 def test_a_wait_reports_what_it_waits_for_and_ctrl_c_ends_it_with_130(cluster):
     cluster(nodes=[wire.node(unschedulable=True)])
 
@@ -1057,6 +1076,7 @@ def complete(capsys, monkeypatch, line):
     return capsys.readouterr().out.split()
 
 
+@pytest.mark.slow
 def test_nodes_contexts_and_runs_are_completed(run, cluster, capsys, monkeypatch):
     api = cluster(nodes=[*two_nodes(), wire.node("db-1")], pods=[wire.pod("a")])
     failed_drain(run, api)
@@ -1088,6 +1108,7 @@ def test_a_completion_that_fails_is_silent(cluster, capsys, monkeypatch, tmp_pat
 # ---- the forecast before a drain ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_drain_stops_before_the_cordon_if_pods_would_fit_nowhere_and_names_the_flag(run, cluster):
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a"), wire.pod("b", on="n2")])
 
@@ -1100,6 +1121,7 @@ def test_a_drain_stops_before_the_cordon_if_pods_would_fit_nowhere_and_names_the
     assert run("drain", "n1", "n2", "-y", *shlex.split(accept)).code == 0
 
 
+@pytest.mark.slow
 def test_a_role_without_the_permissions_of_the_forecast_still_drains(run, cluster):
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a")])
     for path in (*FORECAST, AUTOSCALER):
@@ -1111,6 +1133,7 @@ def test_a_role_without_the_permissions_of_the_forecast_still_drains(run, cluste
     assert re.search("forecast.*Jobs.*Services", " ".join(result.err.split()))
 
 
+@pytest.mark.slow
 def test_max_unavailable_cordons_all_nodes_first_and_keeps_the_nodes_of_an_application_apart(run, cluster):
     nodes = [wire.node(f"n{number}") for number in range(1, 6)]
     api = cluster(nodes=nodes, pods=[wire.pod("a"), wire.pod("b", on="n2")])

@@ -24,6 +24,7 @@ def shell(line, tmp_path):
         ("orchestrator runs >/dev/full", 1, "No space left on device"),
     ],
 )
+@pytest.mark.slow
 def test_exit_code_is_correct_whatever_happens_to_the_streams(line, code, said, tmp_path):
     done = shell(line, tmp_path)
 

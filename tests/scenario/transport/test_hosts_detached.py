@@ -98,6 +98,7 @@ def test_a_detached_command_has_the_environment_of_a_login_and_leaves_no_copy_of
     assert [path.name for path in left] == ["stdout"]
 
 
+@pytest.mark.slow
 def test_slow_host_responds_in_time_without_new_output(tmp_path):
     (tmp_path / "bin").mkdir()
     slow = tmp_path / "bin" / "sleep"

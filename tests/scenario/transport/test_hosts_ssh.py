@@ -286,6 +286,7 @@ def test_silent_host_is_tried_once(tmp_path):
     assert clock.slept == []
 
 
+@pytest.mark.slow
 def test_jump_hosts_are_followed_and_shared(tmp_path, server, key, config):
     with FakeSshd(accepts={key.asbytes()}) as first, FakeSshd(accepts={key.asbytes()}) as second:
         (tmp_path / "known_hosts").write_text(server.known + first.known + second.known)
@@ -365,6 +366,7 @@ def test_failing_proxy_command_is_quoted(tmp_path, server, key):
 
 
 @pytest.mark.parametrize(("sessions", "takes_s"), [(1, 0.03), (10, 0.2)])
+@pytest.mark.slow
 def test_commands_beyond_max_sessions_wait_for_each_other(config, server, sessions, takes_s):
     """sshd's own limit is 10; the eleventh must not cost the others their connection."""
     server.sessions = sessions
@@ -499,6 +501,7 @@ def test_callback_errors_are_passed_on(config, server):
 
 
 @pytest.mark.parametrize("sessions", [1, 10])
+@pytest.mark.slow
 def test_subsystems_count_as_sessions(config, server, sessions):
     server.sessions = sessions
     server.subsystems["echo"] = "cat"

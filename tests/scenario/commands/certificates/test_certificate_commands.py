@@ -343,6 +343,7 @@ def test_no_files_of_the_restarts_stay_on_the_hosts(operate, words):
 
 @pytest.mark.parametrize("way", [("resume", "last"), REPLACE], ids=["resume", "again"])
 @pytest.mark.parametrize("changes", sample(range(1, 42), lambda number: number // 14))
+@pytest.mark.slow
 def test_a_replacement_continues_after_a_kill(operate, changes, way):
     cluster = PkiCluster()
     run, before = operate(cluster), files_of(cluster)
@@ -355,6 +356,7 @@ def test_a_replacement_continues_after_a_kill(operate, changes, way):
     assert_replaced(cluster, run, before)
 
 
+@pytest.mark.slow
 def test_with_keep_old_the_old_ca_cross_signs_the_new_one(operate):
     cluster = PkiCluster()
     run, before = operate(cluster), files_of(cluster)
@@ -372,12 +374,14 @@ def test_with_keep_old_the_old_ca_cross_signs_the_new_one(operate):
     assert_replaced(cluster, run, before)
 
 
+@pytest.mark.slow
 def test_replacement_reports_its_documented_outcome(operate):
     said = operate(PkiCluster())(*REPLACE, "-o", "json")
 
     assert json.loads(said.out)["outcome"] == "switched to the new authorities"
 
 
+@pytest.mark.slow
 def test_a_superseded_run_changes_nothing(operate):
     cluster = PkiCluster()
     run = operate(cluster)
@@ -426,6 +430,7 @@ def test_a_personal_certificate_keeps_its_name_and_its_expiry(operate, tmp_path)
     assert text.count("BEGIN EC PRIVATE KEY") == 1
 
 
+@pytest.mark.slow
 def test_a_rollout_that_hangs_stops_the_run_before_the_old_ca_goes(operate):
     cluster = PkiCluster(1)
     run, cluster.stuck = operate(cluster), True

@@ -119,6 +119,7 @@ def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(oper
     run("certificates", "--expires-within", "300d")
 
 
+@pytest.mark.slow
 def test_a_ca_that_is_not_valid_yet_is_replaced_at_once(operate):
     cluster = PkiCluster(days=TOMORROW, ca_days=(1, 3651))
     run, before = operate(cluster), files_of(cluster)

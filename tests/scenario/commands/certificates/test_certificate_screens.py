@@ -31,6 +31,7 @@ def test_confirmation(operate, screen, command):
     assert len(text.splitlines()) < ROWS
 
 
+@pytest.mark.slow
 def test_last_lines(operate, screen):
     run = operate(PkiCluster())
 

@@ -37,6 +37,7 @@ def with_input(host, name, lines, *words):
     host.do(script(queries.__file__, name), *words, stdin="".join(f"{line}\n" for line in lines))
 
 
+@pytest.mark.slow
 def test_the_script_matches_the_fake_and_prints_no_key(host):
     fake = PkiCluster(1).hosts["cp-1"]
     for path, content in fake.files.items():

@@ -24,6 +24,7 @@ def restart(host, *spare):
 
 
 @pytest.mark.parametrize(("spare", "stopped"), [((), ORDER), (("spare",), ORDER[:-1])])
+@pytest.mark.slow
 def test_static_pods_restart_once_while_the_kubelet_is_stopped(host, spare, stopped):
     assert [restart(host, *spare).returncode for _ in range(2)] == [0, 0]
 

@@ -196,6 +196,7 @@ def test_a_dry_run_shows_the_order_that_the_operator_has_corrected_and_changes_n
     assert cluster.diary == []
 
 
+@pytest.mark.slow
 def test_a_stuck_stage_does_not_block_the_start(run, cluster):
     run(cluster, *STOP)
     cluster.update_refusal = "admission webhook denied the request"
@@ -206,6 +207,7 @@ def test_a_stuck_stage_does_not_block_the_start(run, cluster):
     assert "5 of 5" in said
 
 
+@pytest.mark.slow
 def test_an_application_that_does_not_come_back_is_listed_with_its_cause(run, cluster):
     run(cluster, *STOP)
     cluster.change_pod("office/notebook", ready=False, waiting_message="back-off 5m0s restarting failed container")
@@ -281,6 +283,7 @@ def test_stop_warns_if_it_may_not_send_dry_runs(run, cluster):
     assert "create pods" in run(cluster, *STOP, "--dry-run", code=3)
 
 
+@pytest.mark.slow
 def test_start_quotes_why_a_controller_cannot_create_its_pod(run, cluster):
     run(cluster, *STOP)
     cluster.refuse_pods("shop", POD_SECURITY)
@@ -291,6 +294,7 @@ def test_start_quotes_why_a_controller_cannot_create_its_pod(run, cluster):
     assert f"shop/web 1/2; web: {POD_SECURITY}" in said
 
 
+@pytest.mark.slow
 def test_start_quotes_an_api_server_that_crashes(run, cluster):
     run(cluster, *STOP)
     cluster.hosts["cp-1"].api_server_log = "2026-12-26T17:00:00Z stderr F Error: unknown flag: --mistyped"
@@ -320,6 +324,7 @@ def test_a_colleague_starts_the_cluster_from_another_machine_while_its_hosts_boo
     assert state(cluster) == before
 
 
+@pytest.mark.slow
 def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
     cluster = shop(planes=3)
     before = state(cluster)
@@ -354,6 +359,7 @@ def test_start_does_not_wait_for_pods_that_can_only_run_on_a_host_that_is_left_o
     assert re.search(r"warning: wiki/notes [^.]* worker-1", said)
 
 
+@pytest.mark.slow
 def test_start_without_a_quorum_releases_the_kubelets_so_that_a_restore_can_run(run):
     cluster = shop(planes=3)
     run(cluster, *STOP)
@@ -389,6 +395,7 @@ def test_nothing_starts_on_a_host_whose_clock_was_reset(run, cluster):
     assert is_stopped(cluster)
 
 
+@pytest.mark.slow
 def test_the_stop_warns_about_swap_and_the_start_reports_the_failing_kubelet(run, cluster):
     cluster.hosts["worker-2"].swap = "/swap.img"
 
@@ -401,6 +408,7 @@ def test_the_stop_warns_about_swap_and_the_start_reports_the_failing_kubelet(run
     assert "shop/web clients 2 2" in run(cluster, *START, "--skip-node", "worker-2")
 
 
+@pytest.mark.slow
 def test_command_that_leaves_out_a_failing_node_keeps_the_hosts_that_were_left_out_before(run):
     cluster = shop(planes=3)
     run(cluster, *STOP)
@@ -431,6 +439,7 @@ def test_a_certificate_that_expires_during_the_stop_is_reported_by_both_commands
 # ---- twice, and interrupted -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_second_stop_powers_the_hosts_off_and_a_second_start_changes_nothing(run, cluster):
     run(cluster, *STOP)
     again = run(cluster, *STOP, "--poweroff")
@@ -494,6 +503,7 @@ def test_a_killed_start_can_be_continued(run, cluster, effect, then):
     assert state(cluster) == before
 
 
+@pytest.mark.slow
 def test_after_a_start_there_is_nothing_to_resume(run, cluster):
     killed_at(run, cluster, STOP, "halt")
     run(cluster, *START)

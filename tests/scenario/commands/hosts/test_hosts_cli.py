@@ -165,6 +165,7 @@ def test_invalid_arguments_are_refused(words, capsys):
         (["--all", "--skip-node", "node-2"], ["node-1"]),
     ],
 )
+@pytest.mark.slow
 def test_nodes_are_selected_by_label_or_all(server, home, monkeypatch, capsys, flags, selected):
     (home / ".ssh/config").write_text(settings("node-*", server.port))
     nodes = [wire.node("node-1"), wire.node("node-2")]

@@ -10,6 +10,8 @@ import pytest
 from orchestrator.engine import journal
 from tests.fakes import wire
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 300
 
 
@@ -60,6 +62,7 @@ def test_killing_a_playbook_stops_its_command_and_resume_continues(desk, api, st
     assert (api.pods, desk.told()) == ({}, ["finished"])
 
 
+@pytest.mark.lab_full
 def test_undo_works_right_after_a_kill(desk, draining):
     draining.kill()
     draining.wait()
@@ -70,6 +73,7 @@ def test_undo_works_right_after_a_kill(desk, draining):
     assert desk.cordoned() == []
 
 
+@pytest.mark.lab_full
 def test_another_run_gets_the_lock_right_after_a_kill(desk, draining):
     draining.kill()
     draining.wait()
@@ -80,6 +84,7 @@ def test_another_run_gets_the_lock_right_after_a_kill(desk, draining):
     assert desk.cordoned() == ["n1", "n2"]
 
 
+@pytest.mark.lab_full
 def test_a_new_run_after_it_names_the_commands_that_continue_and_undo_the_old_one(desk, api, draining):
     """Else nobody uncordons the node: a new run leaves cordons as it finds them."""
     draining.kill()
@@ -93,6 +98,7 @@ def test_a_new_run_after_it_names_the_commands_that_continue_and_undo_the_old_on
     assert stopped not in after.err
 
 
+@pytest.mark.lab_full
 def test_lock_is_held_while_an_orphaned_command_still_runs(desk, api, states, draining):
     """The shells that would terminate the programs were killed, too."""
     children = Path(f"/proc/{draining.pid}/task/{draining.pid}/children").read_text().split()
@@ -113,6 +119,7 @@ def test_lock_is_held_while_an_orphaned_command_still_runs(desk, api, states, dr
     assert desk.run("resume", "last").code == 0
 
 
+@pytest.mark.lab_full
 def test_a_request_to_stop_that_only_the_playbook_gets_reaches_its_command(desk, states, draining):
     """`kill`, a cancelled CI job and Kubernetes send SIGTERM to one process."""
     draining.terminate()

@@ -9,6 +9,8 @@ import pytest
 from tests.fakes import wire
 from tests.fakes.server import said
 
+pytestmark = pytest.mark.slow
+
 NIGHT = """\
 name: Night
 steps:
@@ -123,6 +125,7 @@ def test_a_playbook_for_another_cluster_is_refused(desk, name):
 
 
 @pytest.mark.parametrize("name", ["kubernetes", "kubernetes-admin@kubernetes"])
+@pytest.mark.lab_full
 def test_a_name_that_all_clusters_have_is_refused_with_a_better_one(desk, name):
     (desk.path / "night.yaml").write_text(f"cluster: {name}\n{NIGHT}")
 
@@ -178,6 +181,7 @@ def test_the_whole_playbook_has_one_lock(desk):
     assert desk.cordoned() == ["n1"]
 
 
+@pytest.mark.lab_full
 def test_a_playbook_waits_for_one_that_holds_the_cluster(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - run: cat fifo\n  - cordon: n1\n")
     (desk.path / "other.yaml").write_text("steps:\n  - cordon: n2\n")
@@ -212,6 +216,7 @@ def test_killed_playbook_resumes_inside_its_step(desk):
     assert len([*desk.path.rglob("runs/cordon-*")]) == 1
 
 
+@pytest.mark.lab_full
 def test_a_command_that_stopped_halfway_is_resumed_with_the_flags_that_it_had(desk, api):
     (desk.path / "night.yaml").write_text("steps:\n  - drain: {node: n1, timeout: 1s}\n")
     api.pods["web"], api.full = wire.pod("web"), True

@@ -4,6 +4,8 @@ import pytest
 
 from tests.scenario.commands.play.test_windows import hours
 
+pytestmark = pytest.mark.slow
+
 NIGHT = """\
 steps:
   - drain: n1
@@ -25,6 +27,7 @@ def _night(desk):
         ("play", "night.yaml", "--yes", "-q"),
     ],
 )
+@pytest.mark.lab_full
 def test_success_prints_nothing_also_if_nothing_is_left_to_do(desk, words):
     (desk.path / "ready").touch()
 

@@ -2,6 +2,10 @@
 
 import json
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 PLAYBOOK = """\
 name: Night
 steps:

@@ -206,6 +206,7 @@ def test_unidentifiable_cluster_cannot_store_exports(run, cluster, store):
     assert not store.exists()
 
 
+@pytest.mark.slow
 def test_snapshots_of_etcd_and_exports_do_not_see_each_other(run, store, capsys):
     name = stored_name(run("export", "--to", store))
     store.joinpath("e1-20261218T015918Z-r717.db").write_text("a snapshot without a record")

@@ -209,6 +209,7 @@ def _creates(request, resource_name):
     return resource_name in request.path and "dryRun" not in request.query
 
 
+@pytest.mark.slow
 def test_a_restore_that_was_killed_is_resumed(cluster, export, tmp_path):
     lose(cluster, "shop")
     program, arrived, killed = Command(tmp_path / "kubeconfig-stub", tmp_path / "home"), Event(), Event()

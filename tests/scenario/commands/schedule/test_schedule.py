@@ -40,6 +40,7 @@ def test_a_playbook_is_scheduled_for_the_cluster_of_today_shown_and_removed(run,
     assert (programs / "table").read_text() == ""
 
 
+@pytest.mark.slow
 def test_the_line_works_without_the_environment_of_a_login(run, programs, tmp_path, monkeypatch):
     with Api(nodes=[wire.node("n1")]) as api:
         monkeypatch.setenv("KUBECONFIG", str(api.kubeconfig(tmp_path)))
@@ -52,6 +53,7 @@ def test_the_line_works_without_the_environment_of_a_login(run, programs, tmp_pa
         assert api.nodes["n1"]["spec"]["unschedulable"]
 
 
+@pytest.mark.slow
 def test_a_scheduled_playbook_writes_metrics(run, programs, tmp_path, monkeypatch):
     with Api(nodes=[wire.node("n1")]) as api:
         monkeypatch.setenv("KUBECONFIG", str(api.kubeconfig(tmp_path)))

@@ -74,6 +74,7 @@ def test_the_reboot_status_of_an_unreachable_host_is_unknown(server, capsys):
     assert "address" in unreached["unknown"]
 
 
+@pytest.mark.slow
 def test_hosts_check_reports_what_a_reboot_would_break(server, capsys, tmp_path):
     systemctl = tmp_path / "bin/systemctl"
     systemctl.write_text(

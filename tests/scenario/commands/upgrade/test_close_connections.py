@@ -31,6 +31,7 @@ def close_connections(host, rounds):
 
 
 @pytest.mark.parametrize(("ports", "closes"), [((), True), ((6443,), False)])
+@pytest.mark.slow
 def test_only_connections_to_a_stopping_api_server_are_closed(host, ports, closes):
     host.listen(*ports)
 
@@ -40,6 +41,7 @@ def test_only_connections_to_a_stopping_api_server_are_closed(host, ports, close
 
 
 @pytest.mark.parametrize(("written_ago_s", "closes"), [(100, True), (900, False)])
+@pytest.mark.slow
 def test_etcd_clients_are_disconnected_once_after_its_manifest_changes(host, written_ago_s, closes):
     written = time.time() - written_ago_s
     os.utime(host.write(f"{MANIFESTS}/etcd.yaml"), (written, written))

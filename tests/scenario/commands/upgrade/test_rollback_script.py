@@ -100,6 +100,7 @@ def test_without_a_backup_the_data_stays(host):
     assert "3.6.8" in (host.manifests / "etcd.yaml").read_text()
 
 
+@pytest.mark.slow
 def test_manifests_from_two_kubeadm_runs_are_combined(tmp_path):
     host = Host(tmp_path)
     (host.root / f"{BACKUP[1:]}-2").mkdir()
@@ -114,6 +115,7 @@ def test_manifests_from_two_kubeadm_runs_are_combined(tmp_path):
     assert (host.manifests / "kube-apiserver.yaml").read_text() == server
 
 
+@pytest.mark.slow
 def test_manifest_with_current_settings_is_used_and_the_replaced_ones_can_return(tmp_path):
     host = Host(tmp_path)
     newer = {file.name: file.read_text() for file in host.manifests.iterdir()}
@@ -141,6 +143,7 @@ def test_manifest_moved_aside_by_an_interrupted_rollback_counts_as_current(tmp_p
     assert {part.words[0]: part.text for part in parts["current"]}["kube-apiserver"] == today.rstrip("\n")
 
 
+@pytest.mark.slow
 def test_second_run_changes_nothing(host):
     assert host.back().returncode == 0
     once = host.tree()
@@ -169,6 +172,7 @@ def test_kubelet_is_started_again_after_a_failure(tmp_path):
 
 
 @pytest.mark.matrix
+@pytest.mark.lab_full
 def test_script_recovers_from_a_kill_at_every_call(tmp_path):
     for mount in (False, True):
         host = Host(tmp_path / str(mount), mount=mount)
@@ -187,6 +191,7 @@ def test_script_recovers_from_a_kill_at_every_call(tmp_path):
         assert 5 < call < MOST - 1
 
 
+@pytest.mark.slow
 def test_missing_backup_stops_the_script_unless_it_was_already_copied(tmp_path):
     host = Host(tmp_path)
     kept = host.root / BACKUP[1:] / "kube-apiserver.yaml"

@@ -40,6 +40,7 @@ def encrypting(node, tmp_path):
     return f"--encryption-provider-config={keys}"
 
 
+@pytest.mark.slow
 def test_encryption_that_began_in_the_trial_is_listed_and_kept(operator, node, encrypting):
     node.server_flags = (encrypting,)
 
@@ -93,6 +94,7 @@ def test_setting_that_the_older_version_does_not_know_is_refused(operator, node,
     assert "--accept UnknownFlags" in refused.err
 
 
+@pytest.mark.slow
 def test_with_the_api_server_down_the_user_chooses_the_settings(tmp_path, kubeconfig, capsys):
     operator = Operator(tmp_path / "site", capsys, planes=3)
     operator.run(*BEGIN)

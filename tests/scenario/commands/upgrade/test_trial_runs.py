@@ -14,6 +14,8 @@ from tests.fakes.crash import Crash, Life
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_world import At, SiteWorld
 
+pytestmark = pytest.mark.slow
+
 OLD, NEW = "1.36.3", "1.37.2"
 BEGIN, FINISH, ROLLBACK = ("apply", "--trial"), ("finish",), ("rollback",)
 
@@ -236,6 +238,7 @@ def test_invalid_trial_command_is_refused(one, words, code, said):
 
 @pytest.mark.matrix
 @pytest.mark.parametrize(("before", "words", "then"), [((), BEGIN, ON_TRIAL), (BEGIN, ROLLBACK, AS_BEFORE)])
+@pytest.mark.lab_full
 def test_killed_anywhere_a_trial_and_its_rollback_are_resumed(tmp_path, kubeconfig, capsys, before, words, then):
     def prepared(name):
         operator = Operator(tmp_path / name, capsys)

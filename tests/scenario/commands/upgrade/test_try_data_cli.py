@@ -92,6 +92,7 @@ def test_each_intermediate_version_is_checked_and_an_object_is_reported_once(run
     assert [(each["version"], len(each["problems"])) for each in plan["triedData"]] == [("v1.37.2", 1), ("v1.38.1", 0)]
 
 
+@pytest.mark.slow
 def test_data_is_checked_before_a_trial_starts_and_before_it_finishes(tmp_path, kubeconfig, capsys):
     operator = Operator(tmp_path / "trial", capsys)
 

@@ -26,6 +26,7 @@ def upgraded(root, death=None):
     return world, life
 
 
+@pytest.mark.slow
 def test_an_upgrade_does_not_interrupt_an_application_with_one_replica_even_if_it_is_killed(tmp_path):
     world, life = upgraded(tmp_path / "whole")
     moves = [number for number, (verb, *_) in enumerate(life.effects, 1) if verb == "relabel"]

@@ -17,6 +17,8 @@ from tests.fakes.matrix import WHOLE
 from tests.fakes.site_machines import LIST
 from tests.fakes.site_world import At, SiteWorld
 
+pytestmark = pytest.mark.slow
+
 TO = "1.37.2"
 
 
@@ -189,6 +191,7 @@ def repeated(effects, reference):
 @pytest.mark.matrix
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.lab_full
 def test_upgrade_killed_at_any_point_resumes_to_the_same_result(root, kind, part):
     site, request, every = KINDS[kind]
     reference, life = SiteWorld(root / "reference", **site), Life()

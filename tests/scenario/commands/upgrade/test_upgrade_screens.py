@@ -97,17 +97,20 @@ def test_confirmation(cluster, screen):
     assert len(text.partition("[y/N]")[0].splitlines()) <= ROWS
 
 
+@pytest.mark.slow
 def test_confirmation_of_two_versions_with_three_control_plane_nodes(tmp_path, kubeconfig, screen):
     large = Cluster(tmp_path / "site", planes=3, workers=6)
 
     assert large.type(*APPLY, "--to", "1.38", "--max-unavailable", "2", answer="n\n") == screen
 
 
+@pytest.mark.slow
 def test_end(cluster, screen):
     assert last_lines(cluster.type(*APPLY, "--yes"), "Upgraded") == screen
     assert cluster.code == 0
 
 
+@pytest.mark.slow
 def test_resume_ends_with_the_same_lines(cluster):
     cluster.type(*APPLY, "--yes", "--pause-after", "control-planes")
     assert cluster.code == Paused.exit_code
@@ -129,6 +132,7 @@ def test_trial_and_its_rollback(cluster, screen):
     assert f"{started}\n{rolled_back}" == screen
 
 
+@pytest.mark.slow
 def test_finish_confirmation(cluster, screen):
     cluster.type(*APPLY, "--trial", "--yes")
 

@@ -94,6 +94,7 @@ def test_run_resumes_after_kubeadm_is_fixed(root):
 
 
 @pytest.mark.parametrize("node", ["cp-2", "node-1"])
+@pytest.mark.slow
 def test_a_kubeadm_that_fails_in_its_last_phase_is_run_again(root, node):
     """Its static pods are new by then: that alone does not make it done."""
     world = SiteWorld(root, planes=3, workers=1)
@@ -119,6 +120,7 @@ def test_a_pod_that_tolerates_the_cordon_holds_up_no_upgrade(root):
     assert world.site.pods["calico/operator-2"].node == node
 
 
+@pytest.mark.slow
 def test_node_is_not_drained_while_kubeadm_is_running(root):
     """The process dies while it runs, and comes back when the static pods are new, but kubeadm has more to do."""
     world = SiteWorld(root, planes=3, workers=1)
@@ -171,6 +173,7 @@ def test_failed_apt_stops_the_run_restores_holds_and_can_be_resumed(root, fault,
     assert world.shortcomings(TO) == []
 
 
+@pytest.mark.slow
 def test_hanging_apt_times_out_restores_holds_and_can_be_resumed(root):
     world = SiteWorld(root)
     machine = world.machine("node-1")
@@ -222,6 +225,7 @@ def test_undo_restores_holds_lost_in_a_power_cut(root, step):
     assert all(p.held for p in machine.packages.values())
 
 
+@pytest.mark.slow
 def test_power_cut_during_kubeadm_is_reported_and_can_be_resumed(root):
     world = SiteWorld(root, planes=3, workers=1)
     machine = world.machine("cp-2")
@@ -238,6 +242,7 @@ def test_power_cut_during_kubeadm_is_reported_and_can_be_resumed(root):
     assert world.shortcomings(TO) == []
 
 
+@pytest.mark.slow
 def test_unreachable_host_stops_the_run_before_other_nodes(root):
     world = SiteWorld(root)
     machine = world.machine("node-1")
@@ -284,6 +289,7 @@ def lose_during(world, node, for_s):
 
 
 @pytest.mark.parametrize("node", ["cp-2", "cp-3"])
+@pytest.mark.slow
 def test_etcd_member_lost_before_a_resume_blocks_kubeadm(root, node):
     """The gate before that node was passed before."""
     world = SiteWorld(root, planes=3, workers=1)
@@ -304,6 +310,7 @@ def test_etcd_member_lost_before_a_resume_blocks_kubeadm(root, node):
     assert world.shortcomings(TO) == []
 
 
+@pytest.mark.slow
 def test_a_member_that_is_lost_during_a_drain_keeps_the_kubelet_from_being_replaced(root):
     world = SiteWorld(root, planes=3, workers=1)
 
@@ -316,6 +323,7 @@ def test_a_member_that_is_lost_during_a_drain_keeps_the_kubelet_from_being_repla
     assert world.shortcomings(TO) == []
 
 
+@pytest.mark.slow
 def test_brief_etcd_member_outage_is_waited_for(root):
     world = SiteWorld(root, planes=3, workers=1)
 
@@ -343,6 +351,7 @@ def test_stop_request_interrupts_the_wait_for_quorum(root):
     assert world.machine("cp-2").packages["kubelet"].version == "1.36.3"
 
 
+@pytest.mark.slow
 def test_lost_control_plane_node_counts_as_a_lost_member(root):
     world = SiteWorld(root, planes=3, workers=1)
 
@@ -359,6 +368,7 @@ def test_lost_control_plane_node_counts_as_a_lost_member(root):
     assert world.shortcomings(TO) == []
 
 
+@pytest.mark.slow
 def test_no_member_is_restarted_if_none_responds(root):
     world = SiteWorld(root, planes=3, workers=1)
 

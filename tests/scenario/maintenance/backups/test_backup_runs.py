@@ -235,6 +235,7 @@ def test_a_backup_killed_at_any_point_resumes_to_one_whole_snapshot_at_each_dest
 
 
 @pytest.mark.matrix
+@pytest.mark.lab_full
 def test_a_backup_killed_twice_resumes_to_the_same(root, identity):
     life = Backups(root / "reference", identity).start()
     points, died = life.points(), 0
@@ -477,6 +478,7 @@ def _when(at, words):
 
 
 @pytest.mark.matrix
+@pytest.mark.lab_full
 def test_month_of_backups_with_failures_loses_nothing_and_reports_everything(desk):
     often, seldom = (1, 3) if WHOLE else (8, 24)  # hours from one backup to the next
     month = Month(desk)
@@ -525,6 +527,7 @@ def test_month_of_backups_with_failures_loses_nothing_and_reports_everything(des
         assert len(there) <= 6 + 7 + 4 + 3
 
 
+@pytest.mark.slow
 def test_clock_that_jumps_back_deletes_nothing(desk):
     month = Month(desk)
     month.pass_days(0.5, every=1)

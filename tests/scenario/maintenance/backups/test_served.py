@@ -21,6 +21,8 @@ from orchestrator.maintenance.backups.drill.temporary_server import MANIFEST
 from orchestrator.operations import App
 from tests.fakes import boltfiles
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = str(Path(sys.executable).parent / "orchestrator")
 FACTS = CHECKOUT / "tests/facts/etcd"
 STATUS = json.dumps([json.loads((FACTS / "status.three.json").read_text())[0]])

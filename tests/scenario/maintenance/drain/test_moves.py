@@ -384,6 +384,7 @@ def drain_again(world):
 
 
 @pytest.mark.parametrize("then", [lambda world: world.proceed(drain("node-1")), drain_again], ids=["resume", "drain"])
+@pytest.mark.slow
 def test_a_run_that_is_killed_at_any_point_ends_its_moves_when_it_continues(tmp_path, then):
     _, life = killed(tmp_path, "reference", None)
 

@@ -14,6 +14,8 @@ from orchestrator.maintenance.etcd.members import parse_etcd
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST, RESTORE_TOOL
 from tests.fakes.shellhost import ShellHost
 
+pytestmark = pytest.mark.slow
+
 FACTS = CHECKOUT / "tests/facts/etcd"
 #: As Kubespray sets it.
 SERVICE = {

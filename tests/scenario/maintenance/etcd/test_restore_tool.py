@@ -114,6 +114,7 @@ def manifest(component, *flags):
 SERVER = manifest("kube-apiserver", "--etcd-servers=https://127.0.0.1:2379")
 
 
+@pytest.mark.slow
 def test_host_is_described_with_its_moved_manifests(host):
     host.write("/root/stopped/kube-apiserver.yaml", SERVER)
     host.write("/etc/kubernetes/etcd.yaml.bak", manifest("etcd", "--name=cp-1"))
@@ -125,6 +126,7 @@ def test_host_is_described_with_its_moved_manifests(host):
     assert not host.describe().stacked
 
 
+@pytest.mark.slow
 def test_kubeadms_backups_and_files_that_others_can_write_are_not_candidates(host):
     host.write("/etc/kubernetes/tmp/kube-apiserver.yaml", SERVER)
     host.write("/root/kube-apiserver.yaml", SERVER, 0o666)
@@ -132,6 +134,7 @@ def test_kubeadms_backups_and_files_that_others_can_write_are_not_candidates(hos
     assert host.describe("moved").absent["kube-apiserver"] == ()
 
 
+@pytest.mark.slow
 def test_identical_copies_count_once(host):
     host.write("/root/kube-apiserver.yaml", SERVER)
     host.write("/root/kube-apiserver.yaml.bak", SERVER)
@@ -139,6 +142,7 @@ def test_identical_copies_count_once(host):
     assert len(host.describe("moved").absent["kube-apiserver"]) == 1
 
 
+@pytest.mark.slow
 def test_identical_copy_does_not_hide_an_unfinished_run(host):
     host.write("/etc/kubernetes/backup/kube-apiserver.yaml", SERVER)
     of_the_run = "/etc/kubernetes/orchestrator-restore-1/kube-apiserver.yaml"
@@ -156,6 +160,7 @@ def test_scheduler_is_found_in_the_directory_of_a_run_that_failed_after_starting
     assert [moved.path for moved in manifests_to_put_back(host.describe("moved"))] == [of_the_run]
 
 
+@pytest.mark.slow
 def test_scheduler_is_found_if_it_was_moved_with_etcd_but_without_the_api_server(host):
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", SERVER)
     for component in ("etcd", "kube-scheduler"):

@@ -67,6 +67,7 @@ def test_label_with_spaces_reaches_kubectl_as_one_argument(host):
     ("stubborn", "listener", "waited_s", "closes"),
     [(False, "", 0, False), (True, "", 4, True), (True, "load balancer", 4, False), (True, "API server", 30, False)],
 )
+@pytest.mark.lab_full
 def test_api_server_is_killed_4s_after_closing_its_port_or_else_after_30s(host, stubborn, listener, waited_s, closes):
     server = host.start_static_pod("kube-apiserver", "--secure-port=7443", stubborn=stubborn)
     if listener:

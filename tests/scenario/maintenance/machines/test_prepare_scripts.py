@@ -8,6 +8,8 @@ from orchestrator.maintenance.machines.add.steps import PREPARE, SETTINGS, UNDO
 from orchestrator.shell import command_line, invocation
 from tests.fakes.shellhost import ShellHost, real
 
+pytestmark = pytest.mark.slow
+
 #: Kubernetes as the host's own apt sources offer it.
 OFFERED = "kubeadm | 1.36.3-1.1 | https://pkgs.example/v1.36/deb ./ Packages\n"
 DOCKER = "https://download.docker.com/linux/debian"

@@ -14,6 +14,8 @@ from orchestrator.maintenance.packages.staging_steps import StageFiles
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
 
+pytestmark = pytest.mark.slow
+
 OLD, NEW, NEWER = "v1.36.3", "v1.37.2", "v1.38.1"
 RUN = SimpleNamespace(run="run-1", guard=lambda: None)
 CTR = """case "$4" in

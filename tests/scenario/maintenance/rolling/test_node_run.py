@@ -33,6 +33,7 @@ def script(operator):
     Path("go.sh").write_text("#!/bin/sh\n")
 
 
+@pytest.mark.slow
 def test_script_is_copied_runs_once_on_each_drained_node_and_is_removed(operator, screen):
     starts = install(operator.site)
 
@@ -94,6 +95,7 @@ def test_mistake_is_found_before_the_first_cordon(operator, words, code, said):
     assert (refused.code, said in refused.text) == (code, True), refused.text
 
 
+@pytest.mark.slow
 def test_failed_command_stops_the_roll_and_runs_again_only_there(operator):
     starts = install(operator.site, codes=(0, 3))
 

@@ -67,6 +67,7 @@ def serve_alerts(site, names):
 
 
 @pytest.mark.parametrize("system", [Replicas.as_longhorn, Replicas.as_ceph])
+@pytest.mark.slow
 def test_no_second_replica_is_lost_without_any_configuration(operator, system):
     replicas = system(Replicas(operator.site))
 
@@ -84,6 +85,7 @@ def test_replicas_are_lost_with_the_check_turned_off(operator):
     assert replicas.fewest == 0
 
 
+@pytest.mark.slow
 def test_upgrade_waits_for_storage_too(operator):
     replicas = Replicas(operator.site).as_longhorn()
 
@@ -93,6 +95,7 @@ def test_upgrade_waits_for_storage_too(operator):
     assert "Health checks:     longhorn" in operator.said
 
 
+@pytest.mark.slow
 def test_accepted_ceph_warning_does_not_hide_the_rebuild(operator, screen):
     replicas = Replicas(operator.site).as_ceph()
     replicas.warnings["RECENT_CRASH"] = {}
@@ -105,6 +108,7 @@ def test_accepted_ceph_warning_does_not_hide_the_rebuild(operator, screen):
     assert replicas.fewest == 2
 
 
+@pytest.mark.slow
 def test_accepted_problem_counts_again_once_it_was_resolved(operator):
     replicas = Replicas(operator.site).as_ceph()
     replicas.warnings["PG_DEGRADED"] = {}
@@ -120,6 +124,7 @@ def test_accepted_problem_counts_again_once_it_was_resolved(operator):
     assert replicas.fewest == 2
 
 
+@pytest.mark.slow
 def test_resume_checks_again_before_the_cordon(operator):
     healthy = [True]
     operator.site.commands["check"] = lambda: (0 if healthy else 1, "")
@@ -184,6 +189,7 @@ def test_new_alert_stops_the_roll_until_it_is_gone_but_an_old_one_does_not(opera
     assert operator.world.order("cordon") == list(WORKERS)
 
 
+@pytest.mark.slow
 def test_alertmanager_that_becomes_unreachable_never_counts_as_passed(operator):
     operator.configure(health_checks=[serve_alerts(operator.site, [])])
 
@@ -193,6 +199,7 @@ def test_alertmanager_that_becomes_unreachable_never_counts_as_passed(operator):
     assert operator.world.order("cordon") == ["node-1"]
 
 
+@pytest.mark.slow
 def test_alert_during_the_soak_keeps_the_other_nodes_in_service(operator):
     names = []
     operator.configure(health_checks=[serve_alerts(operator.site, names)])

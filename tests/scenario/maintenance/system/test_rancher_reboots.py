@@ -154,6 +154,7 @@ def test_a_member_that_fails_during_the_drain_stops_the_reboot(tmp_path, program
     assert rebooted(desk) == []
 
 
+@pytest.mark.slow
 def test_a_server_that_is_ready_without_its_member_keeps_the_next_from_rebooting(tmp_path):
     desk = cluster(tmp_path, "k3s", SERVER, SERVER, SERVER)
     stays_away = At(("systemd-run", "cp-2"), lambda: desk.site.machines["cp-2"].gone(("etcd",), 2.0, EVER_S))

@@ -179,6 +179,7 @@ def test_remaining_nodes_follow_after_the_soak_time(tmp_path):
     assert 900 < world.clock.wall() - began < 1500
 
 
+@pytest.mark.slow
 def test_problem_restarts_the_soak_time(tmp_path):
     world = SiteWorld(tmp_path)
     plan = reboots(world, "node-1", "node-2", canary=1, soak_s=900.0)

@@ -66,6 +66,7 @@ def test_hosts_are_updated_even_if_kubernetes_is_up_to_date(tmp_path):
 
 
 @pytest.mark.matrix
+@pytest.mark.lab_full
 def test_an_upgrade_with_reboots_killed_at_any_point_resumes_to_its_end(tmp_path):
     reference, life = world_with_updates(tmp_path / "reference"), Life()
     reference.start(reference.upgrade(TO, hosts=hosts(reference)), life=life)

@@ -27,6 +27,8 @@ from tests.fakes.prerequisites import prerequisites
 from tests.fakes.replacing import LOST, RingWorld
 from tests.fakes.site_world import At
 
+pytestmark = pytest.mark.slow
+
 MEMBER = MemberParams(
     plan="replace-1", member=LOST, peers=("https://198.18.0.13:2380",), data="/var/lib/etcd",
     others=("cp-1", "cp-2"), old=("3",),
@@ -76,6 +78,7 @@ POINTS = [(number, how) for number in range(3, 17) for how in ("before", "after"
 
 @pytest.mark.matrix
 @pytest.mark.parametrize(("number", "how"), sample(POINTS, kind=lambda point: point[0] // 3))
+@pytest.mark.lab_full
 def test_run_killed_at_any_point_resumes_to_the_same_result(world, plan, number, how):
     with suppress(Crash):
         world.start(plan, life=Life(Death("effect", number, how)))
@@ -87,6 +90,7 @@ def test_run_killed_at_any_point_resumes_to_the_same_result(world, plan, number,
 
 
 @pytest.mark.parametrize("said", ["etcdserver: unhealthy cluster", "etcdserver: too many requests"])
+@pytest.mark.lab_full
 def test_temporary_etcd_errors_are_retried(world, plan, said):
     world.site.complaint = said
 
@@ -131,6 +135,7 @@ def test_members_are_checked_again_right_before_the_removal(world, plan):
     assert 3 in world.site.listed
 
 
+@pytest.mark.lab_full
 def test_data_of_an_etcd_that_somebody_started_is_also_moved_aside(world, plan):
     """The old manifest turns an empty directory into a one-member cluster, and that data must not join."""
     with suppress(Crash):
@@ -167,6 +172,7 @@ def test_undo_before_the_removal_puts_everything_back(world, plan, effect):
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("effect", [("back",), ("return",)])
+@pytest.mark.lab_full
 def test_killed_undo_can_be_resumed(world, plan, effect):
     with suppress(Crash):
         world.start(plan, life=At(("aside",)))
@@ -180,6 +186,7 @@ def test_killed_undo_can_be_resumed(world, plan, effect):
 
 
 @pytest.mark.parametrize("effect", [("member", "add"), ("start",), ("member", "promote")])
+@pytest.mark.lab_full
 def test_after_the_removal_only_resume_works(world, plan, effect):
     with suppress(Crash):
         world.start(plan, life=At(effect))
@@ -190,6 +197,7 @@ def test_after_the_removal_only_resume_works(world, plan, effect):
     assert shortcomings(world) == []
 
 
+@pytest.mark.lab_full
 def test_undo_detects_a_removal_that_the_journal_does_not_show(world, plan):
     with suppress(Crash):
         world.start(plan, life=At(("member", "remove")))
@@ -218,6 +226,7 @@ def test_cleanup_deletes_the_old_data_and_the_copy_of_the_manifest(world, plan):
     ("at", "mounted"),
     sample([(at, mounted) for at in range(1, 7) for mounted in (False, True)], kind=lambda p: p[0] // 2),
 )
+@pytest.mark.lab_full
 def test_script_killed_at_any_call_can_be_repeated(world, plan, at, mounted):
     site = world.site
     if mounted:
@@ -288,6 +297,7 @@ def test_confirmation_and_last_lines_of_a_replacement(desk, screen):
     assert f"{found.summary_for('prod')}\n{last_lines}\n" == screen
 
 
+@pytest.mark.lab_full
 def test_member_that_was_already_removed_is_added(world, desk):
     del world.site.listed[3]
 
@@ -298,6 +308,7 @@ def test_member_that_was_already_removed_is_added(world, desk):
     assert world.site.joined
 
 
+@pytest.mark.lab_full
 def test_learner_that_never_started_is_removed_and_added_again(world, desk):
     world.site.listed[3] = ["", world.site.peer(LOST), False]
 
@@ -392,6 +403,7 @@ def test_second_lost_member_means_no_quorum(world, desk):
 
 
 @pytest.mark.parametrize("cut", [False, True])
+@pytest.mark.lab_full
 def test_of_five_members_with_two_dead_one_is_replaced_and_the_other_not_waited_for(tmp_path, cut):
     world = RingWorld(tmp_path, planes=5)
     world.site.etcd = "3.6.11"
@@ -568,6 +580,7 @@ def test_unreachable_member_is_skipped_if_another_responds(world):
 
 
 @pytest.mark.parametrize("state", ["ended", "stopped"])
+@pytest.mark.lab_full
 def test_only_a_successful_replacement_can_be_cleaned_up(plan, tmp_path, monkeypatch, state):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     world = RingWorld(tmp_path / "orchestrator")
@@ -588,6 +601,7 @@ def test_only_a_successful_replacement_can_be_cleaned_up(plan, tmp_path, monkeyp
             cleanup("run-1")
 
 
+@pytest.mark.lab_full
 def test_finished_plan_has_nothing_left_to_do(world, plan):
     world.start(plan)
 

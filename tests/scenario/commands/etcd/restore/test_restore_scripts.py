@@ -25,6 +25,8 @@ from tests.fakes.matrix import sample, variants
 from tests.fakes.restores import restore_plan
 from tests.fakes.time import FakeClock
 
+pytestmark = pytest.mark.slow
+
 ACTIONS = {
     "restore.stage": StageData(), "restore.stop": StopStaticPods(), "restore.start": StartStaticPods(),
     "restore.swap":
@@ -145,6 +147,7 @@ def test_restored_data_is_private(restored):
     assert stat.S_IMODE(place.stat().st_mode) == 0o700
 
 
+@pytest.mark.lab_full
 def test_undo_returns_the_host_to_its_state_and_keeps_both_copies(restored):
     before = restored.host.tree()
     restored.do(restored.steps(""))
@@ -198,6 +201,7 @@ def test_undo_keeps_data_that_somebody_started_etcd_on(restored):
     assert [text for name, text in restored.host.tree().items() if "restored-" in name and text] == ["new+"]
 
 
+@pytest.mark.lab_full
 def test_cleanup_deletes_only_the_old_data(restored):
     restored.do(restored.steps(""))
 
@@ -209,6 +213,7 @@ def test_cleanup_deletes_only_the_old_data(restored):
 
 
 @on_one_layout
+@pytest.mark.lab_full
 def test_undo_after_cleanup_is_refused_before_it_changes_anything(restored):
     restored.do(restored.steps(""))
     restored.apply(forget_of(restored))
@@ -224,6 +229,7 @@ def test_undo_after_cleanup_is_refused_before_it_changes_anything(restored):
 
 
 @on_one_layout
+@pytest.mark.lab_full
 def test_second_undo_stops_nothing(restored):
     restored.do(restored.steps(""))
     everything = [s.id for s in restored.plan.steps()]
@@ -266,6 +272,7 @@ def test_unexpected_manifest_fails_before_anything_is_stopped(tmp_path):
         restored.do(restored.steps("restore.stage"))
 
 
+@pytest.mark.lab_full
 def test_existing_path_is_left_alone_by_the_restore_and_its_undo(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     foreign = restored.host.root / TARGET.lstrip("/")
@@ -318,6 +325,7 @@ def test_cleanup_is_blocked_while_etcd_is_down(restored):
     assert "orchestrator etcd status" in decision.remedy
 
 
+@pytest.mark.lab_full
 def test_cleanup_is_blocked_while_the_manifest_uses_the_old_data(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     restored.do(restored.steps(""))
@@ -354,6 +362,7 @@ def test_truncated_output_is_an_error(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["kube-apiserver", "etcd"])
+@pytest.mark.lab_full
 def test_process_that_does_not_stop_is_killed(tmp_path, name):
     restored = Restored(tmp_path)
     restored.host.stubborn(name)
@@ -364,6 +373,7 @@ def test_process_that_does_not_stop_is_killed(tmp_path, name):
 
 
 @pytest.mark.parametrize(("name", "restarted"), [("etcd", True), ("coredns", False)])
+@pytest.mark.lab_full
 def test_kubelet_in_back_off_for_the_component_is_restarted_once(tmp_path, name, restarted):
     restored = Restored(tmp_path)
     *before, start = restored.steps("restore.start")
@@ -401,6 +411,7 @@ def test_kubelet_that_stops_static_pods_itself_keeps_running(tmp_path):
 
 
 @pytest.mark.matrix
+@pytest.mark.lab_full
 def test_undo_of_an_interrupted_stop_leaves_no_kubelet_stopped(tmp_path):
     reference = Restored(tmp_path / "0")
     [*before, stop] = reference.steps("restore.stop")[: len(reference.steps("restore.stop"))]
@@ -427,6 +438,7 @@ MOVES = [
 
 @pytest.mark.matrix
 @pytest.mark.parametrize(("action", "layout"), MOVES)
+@pytest.mark.lab_full
 def test_step_killed_at_any_call_can_be_repeated(tmp_path, layout, action):
     reference = Restored(tmp_path / "0", **LAYOUTS[layout])
     reference.do(reference.steps(action))
@@ -441,6 +453,7 @@ def test_step_killed_at_any_call_can_be_repeated(tmp_path, layout, action):
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 0))
+@pytest.mark.lab_full
 def test_undo_killed_at_any_call_can_be_repeated(tmp_path, layout):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     restored.do(restored.steps(""))
@@ -455,6 +468,7 @@ def test_undo_killed_at_any_call_can_be_repeated(tmp_path, layout):
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 1))
+@pytest.mark.lab_full
 def test_killed_cleanup_can_be_repeated_and_never_allows_an_undo_to_partial_data(tmp_path, layout):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     restored.do(restored.steps(""))
@@ -472,6 +486,7 @@ def test_killed_cleanup_can_be_repeated_and_never_allows_an_undo_to_partial_data
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 2))
 @pytest.mark.parametrize("action", ["restore.stage", "restore.swap"])
+@pytest.mark.lab_full
 def test_undo_of_a_restore_killed_before_etcd_started_leaves_nothing_behind(tmp_path, layout, action):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     steps = restored.steps(action)
@@ -486,6 +501,7 @@ def test_undo_of_a_restore_killed_before_etcd_started_leaves_nothing_behind(tmp_
 
 @pytest.mark.matrix
 @pytest.mark.parametrize("layout", variants(LAYOUTS, 3))
+@pytest.mark.lab_full
 def test_killed_undo_removes_data_that_etcd_never_ran_on(tmp_path, layout):
     restored = Restored(tmp_path, **LAYOUTS[layout])
     steps = restored.steps("restore.swap")

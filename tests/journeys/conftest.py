@@ -1,0 +1,67 @@
+"""Each stage of a journey is one test. A module lists them as `STAGES`, and passes each to `travel`."""
+
+import shlex
+
+import pytest
+
+from lab import installation, state
+from lab.suites.catalog import JOURNEY_CLUSTER
+from lab.suites.runner import FAILED_CHECK
+from tests.journeys.journey import Journey
+
+
+def pytest_generate_tests(metafunc):
+    stages = list(metafunc.module.STAGES)
+    names = [stage.__name__ for stage in stages]
+    first = metafunc.config.getoption("from_stage") or names[0]
+    if first not in names:
+        pytest.fail(f"there is no stage {first}; the stages are: {', '.join(names)}", pytrace=False)
+    start = names.index(first)
+    metafunc.parametrize("stage", stages[start:], ids=names[start:])
+
+
+@pytest.fixture(scope="module")
+def journey(request, tmp_path_factory):
+    """The program is installed again each time, so that a continued journey has the latest fix."""
+    with state.lock(f"tests-{JOURNEY_CLUSTER}"):
+        name = request.path.stem.removeprefix("test_").replace("_", "-")
+        made = Journey(name, installation.install_newest(tmp_path_factory.mktemp("installed")))
+        if request.config.getoption("from_stage"):
+            made.resume()
+        else:
+            made.start()
+        failures_before = request.session.testsfailed
+        yield made
+        if made.finished and request.session.testsfailed == failures_before:
+            made.remove_cluster()
+
+
+@pytest.fixture
+def travel(request, journey):
+    """Run one stage and its checks. If it fails, the journey stops there, unless `--keep-going` is given."""
+
+    def perform(stage):
+        if not request.config.getoption("keep_going"):
+            request.session.shouldfail = "the journey stops at a failed stage"
+        problems = journey.perform(stage)
+        if problems:
+            checks = dict.fromkeys(problem.check for problem in problems)
+            request.node.user_properties += [(FAILED_CHECK, check) for check in checks]
+            pytest.fail(_report(request, journey, stage, problems), pytrace=False)
+        request.session.shouldfail = False
+        journey.finished = stage is request.module.STAGES[-1]
+
+    return perform
+
+
+def _report(request, journey, stage, problems):
+    module = request.path.relative_to(request.config.rootpath)
+    lines = [f"{problem.check}: {problem.text}" for problem in problems]
+    lines += [
+        "",
+        f"Screens and logs:      {journey.logs_of(stage)}",
+        f"The cluster is kept:   export KUBECONFIG={shlex.quote(str(journey.site.real.cluster.kubeconfig))}",
+        f"To continue from here: .venv/bin/pytest {module} --from-stage {stage.__name__}",
+        f"To remove it:          .venv/bin/python -m lab down --name {JOURNEY_CLUSTER}",
+    ]
+    return "\n".join(lines)

@@ -1,0 +1,32 @@
+"""Stages that several journeys share."""
+
+from pyrage import x25519
+
+
+def check_the_setup(journey):
+    journey.run("orchestrator doctor")
+    journey.run("orchestrator hosts check")
+    journey.run("orchestrator status --check")
+
+
+def take_an_encrypted_backup(journey):
+    identity = x25519.Identity.generate()
+    (journey.home / "key.txt").touch(mode=0o600)
+    (journey.home / "key.txt").write_text(f"{identity}\n")
+    journey.back_up(f"orchestrator etcd backup --to ./backups --recipient {identity.to_public()} --drill")
+    journey.run("orchestrator etcd drill last --api-server --from ./backups -i key.txt")
+
+
+def restore_the_backup(journey):
+    screen = journey.restore("orchestrator etcd restore last --from ./backups -i key.txt")
+    journey.remember(screen, "To delete the old data:")
+
+
+def delete_the_old_data(journey):
+    journey.follow("To delete the old data:")
+
+
+def replace_a_member_that_lost_its_disk(journey):
+    host = journey.site.planes[-1]
+    journey.site.access.ssh(host, "rm -rf /var/lib/etcd/member; kill -9 $(pidof etcd)")
+    journey.run(f"orchestrator etcd replace-member {host}")

@@ -1,0 +1,106 @@
+"""The operator of a journey: types command lines on a terminal, confirms them, and reads the screens."""
+
+import os
+import re
+import shlex
+import signal
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+
+from lab import progress, terminal
+
+#: Wide enough that the terminal does not break a printed command into two lines.
+COLUMNS = 180
+TIMEOUT_S = 3600
+KILLED = -signal.SIGKILL
+_NAME_PROMPT = re.compile(r"type the cluster's name \((.+)\):$")
+
+
+@dataclass(frozen=True)
+class Screen:
+    """What one command showed."""
+
+    command: str
+    code: int
+    text: str
+    confirmation: str = ""  # the screen at the moment of the question, if there was one
+    period: tuple[float, float] = (0.0, 0.0)
+
+    def command_after(self, label):
+        """Return the first command that is printed after a label, such as `To finish:`."""
+        found = re.search(rf"{re.escape(label)}\s*(?:hint:\s*)?(orchestrator .*)", self.text)
+        assert found, f"the screen has no command after {label!r}:\n{self.text}"
+        return found[1]
+
+    def _announcement(self, label):
+        """Return the text after a label in the confirmation, with its indented continuation lines."""
+        found = re.search(rf"(?m)^{label}:\s*(.*(?:\n +\D.*)*)", self.confirmation)
+        return found[1] if found else ""
+
+    @property
+    def announces_api_downtime(self):
+        own_line = self._announcement("API downtime")
+        if own_line:
+            return not own_line.startswith("none")
+        return self._announcement("Downtime").startswith("the API")
+
+    def announces_downtime_of(self, workload):
+        """Whether the confirmation said that this workload (`namespace/name`) would be down."""
+        if "all applications" in self._announcement("Downtime"):
+            return True
+        return workload in re.findall(r"[\w/-]+", self._announcement("Workload downtime"))
+
+
+class Terminal:
+    """Runs command lines in a shell, in the operator's home directory.
+
+    Attributes:
+        screens: Those since `start_stage`. Each is also saved in the stage's directory.
+    """
+
+    def __init__(self, home, environ):
+        self._home = home
+        self._environ = environ
+        self._directory = home
+        self.screens = []
+
+    def start_stage(self, directory):
+        self._directory, self.screens = directory, []
+
+    def run(self, command, *, codes=(0,), kill_at=""):
+        """Run a command line, which must exit with one of `codes`. `kill_at` is the text on which it gets SIGKILL."""
+        pid_file, confirmations = self._home / "pid", []
+
+        def kill():
+            with suppress(ProcessLookupError):
+                os.kill(int(pid_file.read_text()), signal.SIGKILL)
+
+        def react(lines):
+            if kill_at and any(kill_at in line for line in lines):
+                kill()
+            answer = _answer(lines)
+            if not answer or "\n".join(lines) in confirmations:
+                return ""
+            confirmations.append("\n".join(lines))
+            return answer
+
+        progress.say(f"$ {command}")
+        script = f"cd {shlex.quote(str(self._home))} && echo $$ > pid && exec {command}"
+        started, watchdog = time.time(), threading.Timer(TIMEOUT_S, kill)
+        watchdog.start()
+        try:
+            code, lines = terminal.record(["sh", "-c", script], self._environ, react, columns=COLUMNS)
+        finally:
+            watchdog.cancel()
+        screen = Screen(command, code, "\n".join(lines), "\n".join(confirmations), (started, time.time()))
+        self.screens.append(screen)
+        (self._directory / f"screen-{len(self.screens)}.txt").write_text(f"$ {command}\n{screen.text}\n(exit {code})\n")
+        assert code in codes, f"`{command}` exited with {code}:\n{screen.text}"
+        return screen
+
+
+def _answer(lines):
+    asks_for_name = _NAME_PROMPT.search(lines[-1]) if lines else None
+    return f"{asks_for_name[1]}\n" if asks_for_name else terminal.answer_yes(lines)

@@ -1,0 +1,92 @@
+"""The second half of a year on a customized cluster: certificates, hosts, members and power."""
+
+import pytest
+
+from lab import cluster, systempackages
+from tests.journeys import customized, stages
+from tests.lab.real import lab, until
+
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+SPARE = "journey-spare"
+#: Reads the expiry of the certificate that the API server presents, not of a file.
+SERVED_EXPIRY = "openssl s_client -connect 127.0.0.1:6443 2> /dev/null < /dev/null | openssl x509 -noout -enddate || :"
+
+
+def renew_the_certificates(journey):
+    before = {host: journey.site.access.ssh(host, SERVED_EXPIRY) for host in journey.site.planes}
+
+    journey.run("orchestrator certificates renew")
+
+    for host, expiry in before.items():
+        assert journey.site.access.ssh(host, SERVED_EXPIRY) not in ("", expiry), f"{host} serves its old certificate"
+
+
+def update_two_hosts(journey):
+    hosts = [journey.site.workers[0], journey.site.planes[1]]
+    for host in hosts:
+        lab("packages", host, "older")
+
+    journey.run(f"orchestrator os-upgrade {' '.join(hosts)}")
+
+    for host in hosts:
+        assert journey.site.access.ssh(host, "dpkg-query -W -f '${Version}' lab-plain") == systempackages.NEWER
+
+
+def resume_a_script_that_failed(journey):
+    worker = journey.site.workers[0]
+    journey.site.access.ssh(worker, "rm -f /root/repaired /root/done")
+    script = "test -e /root/repaired && echo once >> /root/done"
+
+    failed = journey.run(f"orchestrator node run {worker} --command '{script}'", codes=(11,))
+    journey.site.access.ssh(worker, "touch /root/repaired")
+    journey.run(failed.command_after("To continue:"))
+
+    assert journey.site.access.ssh(worker, "cat /root/done") == "once\n"
+
+
+def add_a_control_plane_node(journey):
+    lab("machine", "add", SPARE, "--cluster", journey.site.real.cluster.name)
+    customized.add_login(journey.site, SPARE)
+    journey.update_ssh_config()
+
+    # kubeadm's SystemVerification fails on the lab's kernel, which has cgroup v1.
+    journey.run(f"orchestrator node add {SPARE} --role control-plane --accept SystemVerification")
+    journey.state.added_control_plane_nodes.append(SPARE)
+
+
+def remove_that_node(journey):
+    journey.run(f"orchestrator node remove {SPARE}")
+    journey.state.added_control_plane_nodes.remove(SPARE)
+
+    left = journey.site.access.ssh(SPARE, f"ls {customized.ENCRYPTION} 2> /dev/null || true")
+    assert not left, "the removed host still has the encryption key"
+
+
+def power_the_cluster_off_and_on(journey):
+    hosts = [node for node in journey.site.real.cluster.nodes() if node.name in journey.hosts]
+    docker = cluster.daemon()
+    docker.run("update", "--restart=no", *journey.hosts)  # otherwise Docker starts a node that has exited
+
+    stopped = journey.run("orchestrator cluster stop --poweroff")
+    until("all hosts to be off", lambda: "true" not in docker.run("inspect", "-f{{.State.Running}}", *journey.hosts))
+    for host in hosts:
+        cluster.power(host, journey.site.real.cluster, "on")
+    journey.run(stopped.command_after("To start it:"))
+
+
+STAGES = (
+    renew_the_certificates,
+    update_two_hosts,
+    resume_a_script_that_failed,
+    stages.take_an_encrypted_backup,
+    stages.restore_the_backup,
+    stages.delete_the_old_data,
+    stages.replace_a_member_that_lost_its_disk,
+    add_a_control_plane_node,
+    remove_that_node,
+    power_the_cluster_off_and_on,
+)
+
+
+def test_stage(travel, stage):
+    travel(stage)
