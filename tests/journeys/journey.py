@@ -175,6 +175,7 @@ class Journey:
         new_problems = [problem for problem in problems if problem not in self._reported]
         self._reported = set(problems)
         if new_problems:
+            (directory / "problems.txt").write_text("".join(f"{each.check}: {each.text}\n" for each in new_problems))
             self._save_logs(directory)
         return new_problems
 

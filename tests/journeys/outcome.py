@@ -23,9 +23,10 @@ _ETCDCTL = (
     "/proc/$(pidof -s etcd)/root/usr/local/bin/etcdctl --command-timeout=30s --cacert=/etc/kubernetes/pki/etcd/ca.crt "
     "--cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt --key=/etc/kubernetes/pki/etcd/healthcheck-client.key"
 )
+#: The empty files that flock(1) locks are not leftovers.
 _LEFT_ON_HOST = r"""
 iptables-save | grep -i -e orchestrator -e detour | sed 's/^/firewall rule /' || true
-ls -d /var/lib/orchestrator/* /run/orchestrator-* /etc/kubernetes/orchestrator-* 2> /dev/null || true
+ls -d /var/lib/orchestrator/* /run/orchestrator-* /etc/kubernetes/orchestrator-* 2>&- | grep -v '\.lock$' || true
 """
 _HOST_FINGERPRINT = """
 find /etc/kubernetes /etc/apt/sources.list.d /var/lib/kubelet/config.yaml -path /etc/kubernetes/tmp -prune -o \

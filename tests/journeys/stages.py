@@ -2,6 +2,11 @@
 
 from pyrage import x25519
 
+from tests.lab.real import until
+
+#: Each start of the container has its own log file.
+_ETCD_STARTS = "ls /var/log/pods/kube-system_etcd-*/etcd/"
+
 
 def check_the_setup(journey):
     journey.run("orchestrator doctor")
@@ -28,5 +33,10 @@ def delete_the_old_data(journey):
 
 def replace_a_member_that_lost_its_disk(journey):
     host = journey.site.planes[-1]
+    starts = journey.site.access.ssh(host, _ETCD_STARTS)
     journey.site.access.ssh(host, "rm -rf /var/lib/etcd/member; kill -9 $(pidof etcd)")
-    journey.run(f"orchestrator etcd replace-member {host}")
+    # An operator needs longer to react than the kubelet, so etcd has had its chance to start on the empty disk.
+    until(f"the kubelet on {host} to start etcd again", lambda: journey.site.access.ssh(host, _ETCD_STARTS) != starts)
+
+    screen = journey.run(f"orchestrator etcd replace-member {host}")
+    journey.run(screen.command_after(f"To delete the old data on {host}:"))
