@@ -13,7 +13,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, AnyStr
 
 from orchestrator.shell import script
@@ -107,6 +107,7 @@ def run(
     input: Any = None,  # noqa: A002  the names are those of `subprocess.run`
     capture_output: bool = False,
     timeout: float | None = None,
+    start: Callable[..., ChildProcess[Any]] = ChildProcess,
     **how: Any,
 ) -> subprocess.CompletedProcess[Any]:
     """Do the same as `subprocess.run`, with a `ChildProcess`."""
@@ -114,8 +115,7 @@ def run(
         how["stdin"] = subprocess.PIPE
     if capture_output:
         how["stdout"] = how["stderr"] = subprocess.PIPE
-    process: ChildProcess[Any]
-    with ChildProcess(argv, **how) as process:
+    with start(argv, **how) as process:
         try:
             out, err = process.communicate(input, timeout)
         except BaseException:

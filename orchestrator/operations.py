@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Any
 
 from orchestrator import suggest
+from orchestrator.child_process import ChildProcess
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.node_lock import FilteredSink, NodeLock, hold_api_lock_too
 from orchestrator.engine import runs
@@ -16,7 +17,7 @@ from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.journal import Journal, read
-from orchestrator.engine.lease import Lease, LeaseStore
+from orchestrator.engine.lease import Lease, LeaseStore, in_thread
 from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
@@ -49,11 +50,13 @@ class App(Connection):
 
     begun: Journal | None = None  # the first run that this process worked on. A second one may undo it
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
+    start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
+    _start_thread = staticmethod(in_thread)  # starts the thread that renews a lock
 
     @cached_property
     def actions(self) -> Mapping[str, Action]:
         """Return every action by its name."""
-        return Actions(Tools(self.clock, quiet=self.settings.quiet))
+        return Actions(Tools(self.clock, start_process=self.start_process, quiet=self.settings.quiet))
 
     @property
     def cluster_label(self) -> str:
@@ -210,6 +213,7 @@ class App(Connection):
                         unattended=lambda run: run == self._dead_run or runs.owner_process_dead(run),
                         would_undo=would_undo,
                         cluster=self.cluster_label,
+                        start_thread=self._start_thread,
                     )
             except OrchestratorError as err:
                 rollback_hint = run_kind(plan.kind).rollback_hint
@@ -279,6 +283,7 @@ class App(Connection):
             run,
             self.clock,
             sink,
+            start_thread=self._start_thread,
             turns_back=not backup,
             unattended=known,
             title=display_title(plan.title),

@@ -14,6 +14,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
+from orchestrator.child_process import ChildProcess
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import (
@@ -67,6 +68,7 @@ class Tools:
 
     clock: Clock = field(default_factory=SystemClock)
     make_workers: Callable[[int], Workers] = Workers  # makes the threads of a drain
+    start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
     quiet: bool = False  # the steps of a playbook print nothing on success
     _shared: dict[type, Any] = field(default_factory=dict)
 

@@ -19,7 +19,7 @@ from orchestrator.errors import ApiError
 from orchestrator.maintenance.forecast.replacements import RiskKind
 from orchestrator.maintenance.forecast.survey import survey_replacements
 from orchestrator.shell import command_line
-from tests.fakes.kubeadm_pki import Pair, kubeconfig_text
+from tests.fakes.pki import Pair, kubeconfig_text
 
 pytestmark = pytest.mark.api
 

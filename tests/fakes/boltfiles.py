@@ -157,8 +157,8 @@ def config_map(**data):
     return b"k8s\x00" + of_kind + field(2, field(1, field(1, b"a")) + pairs)
 
 
-def member(*, name="cp-1", learner=False):
-    urls = {"peerURLs": ["https://10.0.0.1:2380"], "clientURLs": ["https://10.0.0.1:2379"]}
+def member(*, name="cp-1", learner=False, address="10.0.0.1"):
+    urls = {"peerURLs": [f"https://{address}:2380"], "clientURLs": [f"https://{address}:2379"]}
     return json.dumps({"id": MEMBER, "name": name, **urls, **({"isLearner": True} if learner else {})}).encode()
 
 

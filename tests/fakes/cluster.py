@@ -57,6 +57,8 @@ class _Controller:
     ready_after_s: float
     made: int = 0
     node: str = ""  # the node that its template names
+    deployment: OwnerRef | None = None
+    on_delete: bool = False  # its update strategy is OnDelete
 
 
 @dataclass
@@ -91,6 +93,8 @@ class FakeCluster:
         down: While true, no request gets a response.
         forbidden: Names of the reader's methods that its user has no permission for.
         warnings: UID of an object -> its newest event, where that is a warning.
+        pod_refusals: Namespace -> why admission rejects new pods there.
+        rollouts: The workloads that were restarted, as `NAMESPACE/KIND/NAME`.
     """
 
     def __init__(self, clock):
@@ -104,7 +108,8 @@ class FakeCluster:
         self.budgets = {}
         self.log = []
         self.warnings = {}
-        self._refusals = {}
+        self.pod_refusals = {}
+        self.rollouts = []
         self._rules = {}
         self.deployments = {}
         self.services = []
@@ -227,7 +232,25 @@ class FakeCluster:
         facts["max_unavailable"] = of.pop("max_unavailable", 0)
         self.deployments[namespace, name] = Deployment(namespace, name, replicas, replicas, **facts)
         labels = {"app": name, "pod-template-hash": HASH, **of.pop("labels", {})}
-        return self.add_controller("ReplicaSet", namespace, f"{name}-{HASH}", replicas, labels=labels, **of)
+        controller = self.add_controller("ReplicaSet", namespace, f"{name}-{HASH}", replicas, labels=labels, **of)
+        controller.deployment = OwnerRef("Deployment", name, "apps/v1", f"uid-Deployment-{name}")
+        return controller
+
+    def controller_of(self, namespace, kind, name):
+        """Return the controller of a workload's pods."""
+        key = ("ReplicaSet", namespace, f"{name}-{HASH}") if kind == "Deployment" else (kind, namespace, name)
+        return self._controllers[key]
+
+    def restart_workload(self, namespace, kind, name):
+        """As `kubectl rollout restart`, except that the new pods are ready at once."""
+        controller = self.controller_of(namespace, kind, name)
+        if why := self.pod_refusals.get(namespace):
+            self.warnings[controller.owner.uid] = f"Error creating: {why}"
+            return
+        self.rollouts.append(f"{namespace}/{kind}/{name}")
+        for pod in self.controlled(controller):
+            self.remove_pod(pod.key)
+            self._make(controller, self._name(controller), pod.node, ready=True)
 
     def scale(self, namespace, name, replicas):
         """Scale a Deployment, as an autoscaler does."""
@@ -283,11 +306,11 @@ class FakeCluster:
     def refuse_pods(self, namespace, why):
         """Reject all new pods there from now on; "" allows them again."""
         with self.lock:
-            self._refusals[namespace] = why
+            self.pod_refusals[namespace] = why
             self._react()
 
     def refusal(self, namespace):
-        return read_refusal(why) if (why := self._refusals.get(namespace)) else None
+        return read_refusal(why) if (why := self.pod_refusals.get(namespace)) else None
 
     def break_watches(self, *kinds):
         """The watches of `pods` or `budgets` that are open fail permanently."""
@@ -450,7 +473,7 @@ class FakeCluster:
             if controller.owner.kind == "ReplicaSet":
                 there = [p for p in there if p.deleting_since is None]
             missing = controller.replicas - len(there)
-            if missing > 0 and (why := self._refusals.get(controller.namespace)):
+            if missing > 0 and (why := self.pod_refusals.get(controller.namespace)):
                 self.warnings[controller.owner.uid] = f"Error creating: {why}"
                 continue
             for _ in range(missing):
@@ -495,9 +518,7 @@ class FakeCluster:
 
     def _schedule(self, pod):
         """Pick the node with the fewest pods, among those labelled `preferred` if there are any."""
-        repelled = {n.name for n in self.nodes.values() if any(t.effect == "NoExecute" for t in n.taints)}
-        tolerant = any(toleration.covers(CORDON) for toleration in pod.tolerations)
-        loads = {n.name: 0 for n in self.nodes.values() if (tolerant or not n.unschedulable) and n.name not in repelled}
+        loads = {node.name: 0 for node in self.nodes.values() if _accepts(node, pod)}
         if pod.pinned:
             loads = {c.node: 0 for c in self._controllers.values() if c.owner == pod.controller}
         for other in self.pods.values():
@@ -585,6 +606,15 @@ class FakeCluster:
         self.log.append((self._next_version(), change))
 
 
+def _accepts(node, pod):
+    """Whether the scheduler may place a pod on a node."""
+    taints = [taint for taint in node.taints if taint.effect != "PreferNoSchedule"]
+    if node.unschedulable:
+        taints.append(CORDON)
+    tolerated = all(any(toleration.covers(taint) for toleration in pod.tolerations) for taint in taints)
+    return tolerated and pod.node_selector.items() <= node.labels.items()
+
+
 class FakeView:
     """Reads the cluster. `requests` lists the requests in order."""
 
@@ -628,9 +658,8 @@ class FakeView:
         ready = sum(p.ready for p in self._cluster.controlled(controller))
         selector = Selector(controller.pod["labels"])
         names = (owner.kind, controller.namespace, owner.name, owner.uid)
-        return Workload(
-            *names, None, controller.replicas, ready, selector=selector, ordered=owner.kind == "StatefulSet"
-        )
+        ordered = owner.kind == "StatefulSet"
+        return Workload(*names, controller.deployment, controller.replicas, ready, selector=selector, ordered=ordered)
 
     def deployments(self, namespace):
         with self._asked("deployments", namespace):

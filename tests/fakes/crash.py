@@ -36,15 +36,17 @@ class Life:
     Args:
         death: Where it dies; None: it lives.
         then: What happens to the cluster right after the effect with that number.
+        each: Is called after every effect.
 
     Attributes:
         effects: Every change of the cluster that took place, in order.
         counts: How many of each kind were attempted.
     """
 
-    def __init__(self, death=None, *, then=None):
+    def __init__(self, death=None, *, then=None, each=lambda: None):
         self._death = death
         self._then = then or {}
+        self._each = each
         self._lock = threading.RLock()
         self.effects = []
         self.counts = Counter()
@@ -64,6 +66,7 @@ class Life:
         result = self._reach("effect", noted, name=_name(what))
         if then := self._then.get(len(self.effects)):
             then()
+        self._each()
         return result
 
     def lease(self, change):

@@ -11,8 +11,8 @@ from orchestrator.kube.model import NodeCondition
 from orchestrator.maintenance.etcd.embedded import EMBEDDED
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_HOST
 from orchestrator.maintenance.system.reboot_steps import BOOT
+from tests.fakes.services import section
 from tests.fakes.site import FakeSite
-from tests.fakes.site_answers import _section as section
 
 SUFFIXES = {"k3s": "+k3s1", "rke2": "+rke2r1"}
 SERVER, ETCD_ONLY, API_ONLY = ("control-plane", "etcd", "master"), ("etcd",), ("control-plane", "master")

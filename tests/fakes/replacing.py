@@ -15,8 +15,9 @@ from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_HASH, ETCD_HOST
 from tests.fakes.controlplanehost import ControlPlaneHost
 from tests.fakes.scripts import unchained
+from tests.fakes.services import section
 from tests.fakes.site import FakeHost, FakeSite
-from tests.fakes.site_answers import ID, _section, answer
+from tests.fakes.site_answers import ID, answer
 from tests.fakes.site_world import SiteWorld
 
 LOST = "cp-3"
@@ -99,6 +100,9 @@ spec:
 
     def client(self, name):
         return f"https://{self.machines[name].address}:2379"
+
+    def etcd_serves(self):
+        return True  # whatever `listed` says
 
     def host_of(self, machine, life):
         return Member(self, machine, life)
@@ -202,34 +206,34 @@ spec:
             for node, _, votes in self.listed.values()
             if node
         ]
-        said = _section("members", text=json.dumps({"members": members}))
-        said += _section("status", text=json.dumps(statuses)) + _section("health", text=json.dumps(health))
-        return said + _section("alarms", text=json.dumps({"alarms": self.alarms}))
+        said = section("members", text=json.dumps({"members": members}))
+        said += section("status", text=json.dumps(statuses)) + section("health", text=json.dumps(health))
+        return said + section("alarms", text=json.dumps({"alarms": self.alarms}))
 
     def own(self, name):
         """What a host reports about its member; the rest is the same as on any control plane node."""
         manifest = self.at("/etc/kubernetes/manifests/etcd.yaml")
         text = manifest.read_text() if name == LOST and manifest.exists() else ""
-        found = _section("manifest", "/etc/kubernetes/manifests/etcd.yaml", text=text) if text else ""
+        found = section("manifest", "/etc/kubernetes/manifests/etcd.yaml", text=text) if text else ""
         if self.external:
-            return _section("servers", text=self.external) + _section("end", text="")
-        found += _section("servers", text="https://127.0.0.1:2379")
+            return section("servers", text=self.external) + section("end", text="")
+        found += section("servers", text="https://127.0.0.1:2379")
         if name == LOST and text:
             disk = f"/dev/vda 270553174016 1 {self.room} 56% /var"
-            found += _section("data", "/var/lib/etcd", text=f"0 0 700 ?\nno\n{disk}\n1000\nmember")
+            found += section("data", "/var/lib/etcd", text=f"0 0 700 ?\nno\n{disk}\n1000\nmember")
         if name in self.garbled:
-            return found + _section("process", "7", text="name=x") + _section("status", text="[") + "\n"
+            return found + section("process", "7", text="name=x") + section("status", text="[") + "\n"
         up = {node: number for number, node in self.answering().items()}
         if name in up:
             local = "https://127.0.0.1:2379"
             flags = {"name": name, "initial-advertise-peer-urls": self.peer(name)}
-            found += _section("process", "7", text="\n".join(f"{key}={value}" for key, value in flags.items()))
-            found += _section("cgroup", text="0::/kubepods/x")
-            found += _section("status", text=json.dumps([self.status(up[name], name, local)]))
-            found += _section("health", text=json.dumps([{"endpoint": local, "health": self.listed[up[name]][2]}]))
+            found += section("process", "7", text="\n".join(f"{key}={value}" for key, value in flags.items()))
+            found += section("cgroup", text="0::/kubepods/x")
+            found += section("status", text=json.dumps([self.status(up[name], name, local)]))
+            found += section("health", text=json.dumps([{"endpoint": local, "health": self.listed[up[name]][2]}]))
         if name != LOST:
-            found += _section("manifest", "/etc/kubernetes/manifests/etcd.yaml", text=f"    - --name={name}\n")
-        return found + _section("end", text="")
+            found += section("manifest", "/etc/kubernetes/manifests/etcd.yaml", text=f"    - --name={name}\n")
+        return found + section("end", text="")
 
 
 class Member(FakeHost):
@@ -265,8 +269,8 @@ class Member(FakeHost):
             out = self._site.shell.ask(self.name, query, *words)
             return out.removesuffix("@@whole\n") if self._site.half else out
         if query is ETCD_HASH and self.name not in self._site.answering().values():
-            return _section("end", text="")
-        return answer(self._machine, query, words, self._site.clock.wall())
+            return section("end", text="")
+        return answer(self.machine, query, words, self._site.clock.wall())
 
     def read(self, path, *, timeout_s):
         if not path.startswith("/etc/kubernetes"):

@@ -12,15 +12,15 @@ from tests.fakes.services import section
 NEW_FLAG, OLD_GATES = "--new-in-this-version", "Old=true|false (BETA)"
 
 
-def rollback_answers(machine, words, render):
-    """For `site_answers.answer`. `render` returns the text of a machine's manifest."""
+def rollback_answers(machine, words):
+    """For `site_answers.answer`."""
 
     def manifests():
         before = copy.copy(machine)
         before.emulates, before.manifests = {}, dict(_copied(machine, path) for path in words)
         before.server_flags = _old_flags(machine)
-        parts = [section("copy", name, text=render(before, name)) for name in before.manifests]
-        parts += [section("current", name, text=render(machine, name)) for name in machine.manifests]
+        parts = [section("copy", name, text=before.manifest(name)) for name in before.manifests]
+        parts += [section("current", name, text=machine.manifest(name)) for name in machine.manifests]
         return "".join([*parts, section("images", text="\n".join(machine.images))])
 
     def flags():

@@ -48,5 +48,16 @@ def unchained(argv):
     return [*argv[:3], "sh", *(value for name, value in earlier.items() if name not in parameters(argv[2])), *argv[4:]]
 
 
+def named(argv):
+    """Return the arguments of an unchained command line, by the names that its script declares."""
+    values, words = {}, list(argv[4:])
+    for parameter in parameters(argv[2]):
+        if parameter.endswith("..."):
+            values[parameter.removesuffix("...")] = words
+        elif words:
+            values[parameter.removesuffix("?")] = words.pop(0)
+    return values
+
+
 #: Asks the host's own API server.
 OWN_API = using("cluster/facts/own_api.sh", "# Runs after: cluster/facts/with_own_api.sh\nown_api get nodes")

@@ -1,13 +1,12 @@
-"""An in-memory cluster with its hosts. `reader` returns a ClusterReader, and `writer` a ClusterWriter.
+"""The simulated cluster, with its hosts. `reader` returns a ClusterReader, and `writer` a ClusterWriter.
 
-It imitates a kubeadm upgrade, with the delays seen on real clusters. Anything that an upgrade must never do fails the
-test immediately (`site_rules`).
+It has the delays seen on real clusters. Anything that a command must never do fails the test at once (`site_rules`).
 """
 
 import hashlib
 import json
 import re
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import yaml
@@ -16,6 +15,7 @@ from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC, with_version
 from orchestrator.cluster.facts.sections import DEFINED
+from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.stores import ReadOnlyView
 from orchestrator.engine.host import Completed
@@ -28,20 +28,25 @@ from orchestrator.errors import (
     Refused,
     StoreError,
 )
-from orchestrator.kube.model import Answer, LeaseRenewal
+from orchestrator.kube.model import Answer, LeaseRenewal, NodeAddress, PodChange
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
+from orchestrator.maintenance.etcd.members import quorum
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.storage.destinations.base import part_name
 from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
 from orchestrator.maintenance.storage.destinations.url import open_store
+from orchestrator.transport.locate import destination_of, parse_destination
 from tests.fakes.apt_scripts import SET_REPOSITORY
 from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView
 from tests.fakes.crash import Life
-from tests.fakes.scripts import unchained
+from tests.fakes.scripts import named, unchained
 from tests.fakes.site_answers import answer
 from tests.fakes.site_etcd import Data
-from tests.fakes.site_machines import KEYS, FakeMachine, snapshot_of
+from tests.fakes.site_machines import ENDPOINT, KEYS, FakeMachine, snapshot_of
+from tests.fakes.site_members import Members
+from tests.fakes.site_objects import SiteLeases, SiteObjects
+from tests.fakes.site_pki import ClusterPki
 from tests.fakes.site_rules import Rules
 
 #: How long the real adapters retry an API server, and a host.
@@ -63,7 +68,17 @@ class FakeSite(FakeCluster):
         max_unavailable: How many workers the run may have out of service at once.
 
     Attributes:
-        machines: Name -> host.
+        machines: Name -> the host of a node. `spares` has the hosts that are not nodes.
+        members: etcd's member list.
+        pki: The CAs.
+        leases: The cluster's run lock.
+        tokens: ID -> secret, of the bootstrap tokens.
+        endpoint: The URL at which kubelets reach the API.
+        update_refusal: Why a webhook rejects changes of pods.
+        diary: What has stopped and started, in order.
+        changes: The effects of the commands of a `Simulation`.
+        arguments: Those of all scripts that changed a host. Other users of a host can see them.
+        operator_commands: The last word of a command on the operator's machine -> a function of its input.
         kubernetes: The version that kubeadm's configuration names. `stored` has the rest of it.
         addons: The version of kube-proxy.
         leader: The control plane node of the etcd leader.
@@ -76,6 +91,7 @@ class FakeSite(FakeCluster):
         revision: etcd's revision.
         alarms: etcd's alarms, as etcdctl prints them.
         configurations: Revision -> `kubernetes` and `stored` in a snapshot that was taken at that revision.
+        backs_up_configuration: Snapshots contain kubeadm's ConfigMap, besides `KEYS`.
         configured: kubeadm's configuration is in the cluster.
         external: `--etcd-servers` of API servers whose etcd is on other machines.
         clients: Control plane nodes that have a client for that etcd.
@@ -91,7 +107,11 @@ class FakeSite(FakeCluster):
         self.kept = kept
         self.kubernetes = self.addons = version
         self.stored = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion:\n"
-        self.machines = {}
+        self.machines, self.spares = {}, {}
+        self.members, self.pki, self.leases = Members(self), ClusterPki(self), SiteLeases(self)
+        self.tokens, self.endpoint = {}, ENDPOINT
+        self.diary, self.changes, self.arguments = [], [], []
+        self.operator_commands, self.update_refusal = {}, ""
         self.hooks, self.hook_rc = [], 0
         self.last_asked = clock.wall()
         self.rules = Rules(self, "ann@laptop", max_unavailable)
@@ -103,22 +123,64 @@ class FakeSite(FakeCluster):
         self.cluster_name = "kubernetes"
         self.ca_sha256 = hashlib.sha256(b"ca.crt").hexdigest()
         self.revision, self.alarms, self.configured = 1 + len(KEYS), [], True
-        self.configurations = {}
+        self.configurations, self.backs_up_configuration = {}, False
         self.external, self.clients = "", ()
         self.full, self.silent = set(), set()
         self.ahead_s, self.lagging_s = 0.0, {}
         self.breaks = {"here": 0, "endpoint": 0}
 
     def _add(self, name, version, *, plane):
+        self.register(self.add_spare(name, version), plane=plane)
+        self.diary.clear()
+
+    def add_spare(self, name, version="1.36.3"):
+        """Add a fresh host."""
+        address = f"198.18.0.{len(self.machines) + len(self.spares) + 11}"
+        machine = self.spares[name] = FakeMachine(self, name, address, version)
+        machine.joining.clean = True
+        return machine
+
+    def register(self, machine, *, plane):
+        """Make a spare host a node."""
+        name = machine.name
+        self.machines[name] = self.spares.pop(name)
+        machine.joining.clean, machine.asks_itself, machine.units.kubelet_stopped_at = False, plane, None
         # Pods of applications prefer workers, as if control plane nodes were tainted softly.
-        roles, labels = (("control-plane",), {}) if plane else ((), {"preferred": ""})
-        address = f"198.18.0.{len(self.machines) + 11}"
-        self.machines[name] = FakeMachine(self, name, address, version, plane=plane)
-        self.add_node(name, roles=roles, labels=labels, kubelet_version=f"v{version}")
-        self.change_node(name, boot_id="boot-1")
+        roles, label = (("control-plane",), "node-role.kubernetes.io/control-plane") if plane else ((), "preferred")
+        self.add_node(
+            name,
+            roles=roles,
+            labels={label: "", "kubernetes.io/hostname": name},
+            addresses=(NodeAddress("InternalIP", machine.address),),
+            kubelet_version=f"v{machine.running}",
+            container_runtime="containerd://2.1.4",
+            boot_id=f"boot-{machine.boots}",
+        )
+        self.pki.issue(machine, plane=plane)
         if plane:
+            machine.manifests = machine.static_pods_of(machine.running)
+            machine.components = dict(machine.manifests)
+            machine.etcd.live = self.planes()[0].etcd.live or Data("original")
+            machine.etcd.member_id = self.members.add(name, machine.etcd.peer)
             for each in STATIC:
                 self.add_pod("kube-system", f"{each}-{name}", name, mirror=True)
+
+    def remove_node(self, name):
+        super().remove_node(name)
+        if name in self.machines:
+            self.spares[name] = self.machines.pop(name)
+        for pod in [pod for pod in self.pods.values() if pod.node == name]:
+            self.remove_pod(pod.key)
+
+    def _record(self, change):
+        if isinstance(change, PodChange) and change.gone:
+            self.diary.append(f"end {change.pod.key}")
+        super()._record(change)
+
+    def _schedule(self, pod):
+        super()._schedule(pod)
+        if self.pods[pod.key].node:
+            self.diary.append(f"start {pod.key}")
 
     def add_applications(self):
         """A service with a PDB, a stateful set, and a DaemonSet."""
@@ -137,11 +199,17 @@ class FakeSite(FakeCluster):
     def writer(self, life=None):
         return FakeSiteHands(self, life or Life())
 
+    def host(self, name):
+        return self.machines.get(name) or self.spares[name]
+
     def machine_of(self, node):
-        """Nothing responds at an address outside the site."""
-        if node.name in self.machines or not node.provider_id.startswith("ssh://"):
-            return self.machines[node.name]
-        stranger = FakeMachine(self, node.name, node.name, "1.36.3", plane=False)
+        """Return the host with a node's name, or at its SSH destination. Nothing responds anywhere else."""
+        destination = parse_destination(destination_of(node))
+        names = (node.name, destination.alias if destination else "")
+        for machine in (*self.machines.values(), *self.spares.values()):
+            if machine.name in names or machine.address in names:
+                return machine
+        stranger = FakeMachine(self, node.name, node.name, "1.36.3")
         stranger.on = False
         return stranger
 
@@ -172,7 +240,13 @@ class FakeSite(FakeCluster):
 
     def serves(self):
         """Whether an API server answers the operator."""
-        return any(m.reachable and m.up("kube-apiserver") for m in self.planes())
+        return any(machine.reachable and machine.serves() for machine in self.machines.values())
+
+    def etcd_serves(self):
+        """Whether most members have a process. Use `gone` to take an API server down with a member's restart."""
+        started = [m for m in self.planes() if m.on and "etcd" in m.components and m.etcd.member_id in self.members]
+        voters = [member for member in self.members.values() if not member.learner]
+        return bool(self.external) or len(started) >= quorum(len(voters))
 
     def broke(self, where):
         """Return whether a read fails there, and use up one failure."""
@@ -219,7 +293,10 @@ class FakeSite(FakeCluster):
         if data is None:
             data = Data("", self.revision, tuple(each["alarm"] for each in self.alarms), (self.kubernetes, self.stored))
         self.configurations[data.revision] = data.configuration
-        return snapshot_of(machine.name, data.revision, data.alarms)
+        configuration = (
+            with_version(data.configuration[1], f"v{data.configuration[0]}") if self.backs_up_configuration else ""
+        )
+        return snapshot_of(machine.name, data.revision, data.alarms, configuration)
 
     def destination(self, url, node, life):
         """Return a local directory. One on a node is unavailable while the node is down."""
@@ -287,7 +364,9 @@ class FakeSite(FakeCluster):
 
 
 class FakeSiteView(FakeView):
-    """Reads a cluster and its hosts."""
+    """Reads a cluster and its hosts. With a `session`, it saves the node list, as the real client does."""
+
+    session = None
 
     def __init__(self, site, *life):
         super().__init__(site, *life)
@@ -300,6 +379,15 @@ class FakeSiteView(FakeView):
         self._site.wait_for_api()
         return super()._asked(what, of)
 
+    def nodes(self, selector=""):
+        nodes = super().nodes(selector)
+        if self.session and not selector:
+            save_nodes(self.session, nodes)
+        return nodes
+
+    def _machine(self, node):
+        return self._site.machines.get(node) or self.machines.machine(self, node).machine
+
     def ask(self, node, query, *words, stdin=None):
         self._life.check()
         return self.machines.ask(self.machines.machine(self, node), node, query, words, stdin)
@@ -310,7 +398,7 @@ class FakeSiteView(FakeView):
 
     def job_status(self, node, errand):
         self._life.check()
-        machine = self._site.machines[node]
+        machine = self._machine(node)
         self._site.wait_for_host(machine, self._site.clock.wall() + HOST_PATIENCE_S)
         with self._site.lock:
             found = machine.errands.get((errand.plan, errand.step))
@@ -318,14 +406,15 @@ class FakeSiteView(FakeView):
 
     def kubelet_lease(self, node):
         with self._asked("heartbeat", node):
-            site, machine, now = self._site, self._site.machines[node], self._site.clock.wall()
-            at = now - now % 10 if machine.on else machine.off_at
-            return LeaseRenewal(at + site.ahead_s - site.lagging_s.get(node, 0.0), now + site.ahead_s)
+            site = self._site
+            at = site.machines[node].heartbeat_at() + site.ahead_s - site.lagging_s.get(node, 0.0)
+            return LeaseRenewal(at, site.clock.wall() + site.ahead_s)
 
     def ask_whether_up(self, node):
-        with self._asked("up", node):
-            machine = self._site.machines[node]
-            return Answer(machine.reachable, f"{node} {'runs commands' if machine.reachable else 'cannot be reached'}")
+        self._life.check()
+        self._site.catch_up()
+        machine = self._machine(node)
+        return Answer(machine.reachable, f"{node} {'runs commands' if machine.reachable else 'cannot be reached'}")
 
     def ask_kubelet(self, node):
         with self._asked("kubelet", node):
@@ -347,16 +436,18 @@ class FakeSiteView(FakeView):
 
     def leader_lease(self, component):
         with self._asked("leads", component):
-            site, plane = self._site, self._site.planes()[0]
+            site = self._site
             if not site.elects:
                 return None
+            plane = next((m for m in site.planes() if component in m.components), site.planes()[0])
             at = plane.led_at(component) + site.ahead_s - site.lagging_s.get(plane.name, 0.0)
             return LeaseRenewal(at, site.clock.wall() + site.ahead_s)
 
     def ping_api(self):
         self._life.check()
         with self._site.lock:
-            if self._site.broke("here") or not self._site.serves():
+            self._site.catch_up()
+            if self._site.broke("here") or self._site.down or not self._site.serves():
                 raise ApiUnreachable("the endpoint hung up", remedy="wait")
 
     def kubeadm_configuration(self):
@@ -407,13 +498,19 @@ class FakeSiteHands(FakeSiteView, FakeHands):
         self.machines.invalidate_cache(node)
         return self.machines.machine(self, node)
 
+    def recording(self, *_):
+        return nullcontext()
+
+    def objects(self):
+        return SiteObjects(self._site, self._life)
+
     def this_machine(self):
         return FakeHere(self._site, self._life)
 
     def run_to_completion(
         self, node, argv, errand, *, timeout_s, restart=False, once=False, on_line=None, waiting=None
     ):
-        machine = self._site.machines[node]
+        machine = self._machine(node)
         end = self._site.clock.wall() + timeout_s
         self.machines.invalidate_cache(node)
         self._life.check()
@@ -473,7 +570,7 @@ class FakeHost:
 
     def __init__(self, site, machine, life):
         self._site = site
-        self._machine = machine
+        self.machine = machine
         self._life = life
         self.name = machine.name
 
@@ -493,11 +590,19 @@ class FakeHost:
             elif query:
                 rc, out, err = 0, self._answer(query, argv[4:]).encode(), b""
             else:
-                what = SHORT.get(argv[2], "sh") if argv[0] == "sh" else argv[0]
+                what = self._name_of(argv)
+                self._site.arguments += argv[4:]
+                effect = (what, *named(argv)["arguments"]) if what == "etcdctl" else (what, self.name)
                 if private:
-                    self._machine.private.append(what)
-                rc, out, err = self._life.effect((what, self.name), lambda: self._machine.carry_out(argv))
+                    self.machine.private.append(what)
+                rc, out, err = self._life.effect(effect, lambda: self.machine.carry_out(argv, stdin))
         return Completed(tuple(argv), rc, out, err, 0.1)
+
+    def _name_of(self, argv):
+        """Return the name of a command's effect."""
+        if handler := self.machine.handler_of(argv):
+            return handler.__name__
+        return SHORT.get(argv[2], "sh") if argv[0] == "sh" else argv[0]
 
     def _answer(self, query, words):
         now = self._site.clock.wall()
@@ -506,18 +611,18 @@ class FakeHost:
         since = min(now, self._site.last_asked) if lasting else now
         if not lasting:
             self._site.last_asked = now
-        self._machine.looks[query.name] += 1
-        return answer(self._machine, query, words, since)
+        self.machine.looks[query.name] += 1
+        return answer(self.machine, query, words, since)
 
     def read(self, path, *, timeout_s):
         with self._reached():
-            if path not in self._machine.files:
+            if path not in self.machine.files:
                 raise HostFileMissing(f"{self.name}: there is no file {path}", remedy=f"look for it: ls -l {path}")
-            return self._machine.files[path]
+            return self.machine.files[path]
 
     def write(self, path, data, *, mode, owner, timeout_s):
         def put():
-            self._machine.files[path], self._machine.modes[path] = data, (mode, owner)
+            self.machine.files[path], self.machine.modes[path] = data, (mode, owner)
 
         with self._reached():
             self._life.effect(("write", self.name, path), put)
@@ -540,7 +645,7 @@ class FakeHost:
         """Nothing else happens in the meantime."""
         self._life.check()
         with self._site.lock:
-            self._site.wait_for_host(self._machine, self._site.clock.wall() + HOST_PATIENCE_S)
+            self._site.wait_for_host(self.machine, self._site.clock.wall() + HOST_PATIENCE_S)
             yield
 
 
@@ -553,7 +658,10 @@ class FakeHere:
         self._site = site
         self._life = life
 
-    def run(self, argv, *, timeout_s, sudo=True):
+    def run(self, argv, *, timeout_s, sudo=True, stdin=b""):
+        if command := self._site.operator_commands.get(argv[-1]):
+            output = self._life.effect((argv[-1], self.name), lambda: command(stdin))
+            return Completed(tuple(argv), 0, output or b"", b"", 1.0)
         rc, out, err = self._site.hook(argv, self.name, self._life)
         return Completed(tuple(argv), rc, out, err, 1.0)
 

@@ -8,13 +8,11 @@ from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.packages import KUBERNETES
 from orchestrator.cluster.facts.pod_logs import CRASHES
-from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
-from orchestrator.maintenance.components.static_pod_steps import RESTORE
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
 from orchestrator.maintenance.packages.hold_steps import HOLDS
 from orchestrator.maintenance.system.command_steps import SHUTDOWN, WORKING_DIRECTORY
@@ -27,28 +25,32 @@ from tests.fakes.encryption import encryption_answers
 from tests.fakes.membership import membership_answer
 from tests.fakes.prerequisites import PREREQUISITE_ANSWERS
 from tests.fakes.rollbacks import rollback_answers
+from tests.fakes.services import section
 from tests.fakes.site_machines import MANIFESTS, minors_named, snapshot_of
 from tests.fakes.unfinished import states_of_machine
 
 #: Of the cluster.
 ID = 0x1BB1B1D9C4E2E6D0
+RAFT_INDEX = 100
 
 
 def answer(machine, query, words, since):
     """Return the answer. A query that observes the host for a while starts at `since`."""
+    if query in machine.answers:
+        return machine.answers[query]()
+    if query in machine.part_answers:
+        return machine.part_answers[query](*words)
     answers = {
         queries.LOOK: lambda: _look(machine),
-        queries.EXAMINE: lambda: _look(machine) + _section("disk", "/", text="overlay 100000000000 1 90000000000 1% /"),
-        queries.CLOCK: lambda: _section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
-        LAYOUT: lambda: "".join(_section("on-path", name, text=f"/usr/bin/{name}") for name in ("kubectl", "kubeadm")),
+        queries.EXAMINE: lambda: _examine(machine),
+        queries.CLOCK: lambda: section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
+        LAYOUT: lambda: _layout(machine),
         STATES: lambda: states_of_machine(machine),
-        SERVICES: lambda: _services(machine),
         ETCD: lambda: _etcd(machine),
         ETCD_ELSEWHERE: lambda: _etcd_elsewhere(machine),
-        ETCD_HOST: lambda: _etcd_host(machine),
-        RESTORE_TOOL: lambda: _section("tool", text="/proc/548/root/usr/local/bin/etcdutl"),
-        RESTORE: lambda: machine.etcd.describe(_section, *words),
-        ETCD_KEYS: lambda: _section("keys", text=machine.listed_keys) + _section("end", text=""),
+        ETCD_HOST: lambda: _etcd_host(machine, *words),
+        RESTORE_TOOL: lambda: section("tool", text="/proc/548/root/usr/local/bin/etcdutl"),
+        ETCD_KEYS: lambda: section("keys", text=machine.listed_keys) + section("end"),
         ETCD_HASH: lambda: _etcd_hash(machine, int(words[0])),
         MEMBERSHIP: lambda: _membership(machine, words),
         queries.API: lambda: _api(machine, float(words[0]), since),
@@ -56,12 +58,12 @@ def answer(machine, query, words, since):
         queries.ENDPOINT: lambda: _endpoint(machine),
         queries.STATIC_PODS: lambda: _static_pods(machine),
         queries.CONNECT: lambda: _connect(machine, words),
-        queries.WATCHES: lambda: _section("watches", text=str(machine.followers())),
-        queries.REQUESTED: lambda: _section("requested", text="\n".join(machine.requested)),
-        UPDATES: lambda: machine.system.would_update(_section) + _reboot(machine),
-        INSTALLED: lambda: machine.system.state_of(words, _section),
-        HOLDS: lambda: _section("held", text="\n".join(name for name, p in machine.packages.items() if p.held)),
-        UNITS: lambda: _section("unit", "kubelet", "kubelet", "active", text=f"Kubernetes v{machine.running}"),
+        queries.WATCHES: lambda: section("watches", text=str(machine.followers())),
+        queries.REQUESTED: lambda: section("requested", text="\n".join(machine.requested)),
+        UPDATES: lambda: machine.system.would_update(section) + _reboot(machine),
+        INSTALLED: lambda: machine.system.state_of(words, section),
+        HOLDS: lambda: section("held", text="\n".join(name for name, p in machine.packages.items() if p.held)),
+        UNITS: lambda: section("unit", "kubelet", "kubelet", "active", text=f"Kubernetes v{machine.running}"),
         BOOT: lambda: _boot(machine),
         WORKING_DIRECTORY: lambda: _working_directory(machine, *words),
         SHUTDOWN: lambda: "",
@@ -71,38 +73,38 @@ def answer(machine, query, words, since):
         queries.REBOOT: lambda: _reboot(machine),
         queries.KEPT: lambda: _kept(machine),
         OFFERS: lambda: _offers(machine, *words),
-        apt_scripts.PREFLIGHT: lambda: _section("preflight", "0", text="") + _section("end", text="done"),
+        apt_scripts.PREFLIGHT: lambda: section("preflight", "0") + section("end", text="done"),
         queries.OTHER_DATA: lambda: _other_data(machine, *words),
-        queries.ADDONS: lambda: _section("job", text=""),
-        FIND_IMAGE: lambda: "".join(_section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
+        queries.ADDONS: lambda: section("job"),
+        FIND_IMAGE: lambda: "".join(section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
-        READ_PROXY_SERVER: lambda: _section("server", text=machine.proxy_server),
-        queries.EDITED: lambda: _section("diff", "0", text="") + _section("why", text=""),
+        READ_PROXY_SERVER: lambda: section("server", text=machine.proxy_server),
+        queries.EDITED: lambda: section("diff", "0") + section("why"),
     }
-    answers |= PREREQUISITE_ANSWERS | rollback_answers(machine, words, _manifest)
-    answers |= encryption_answers(machine, words) | machine.answers
+    answers |= PREREQUISITE_ANSWERS | rollback_answers(machine, words)
+    answers |= encryption_answers(machine, words)
     assert query in answers, f"add an answer to the query {query.name} here"
     return answers[query]()
 
 
 def without_restore_tool(tag, *, ctr=True, missing=()):
     """Return the answer to `RESTORE_TOOL` of a host that has no such tool."""
-    answer = "".join(_section("missing", name, text="") for name in missing)
-    answer += _section("image", text=f"registry.k8s.io/etcd:{tag}") + _section("tool", text="")
-    return answer + _section("ctr", text="/usr/bin/ctr" if ctr else "")
+    answer = "".join(section("missing", name) for name in missing)
+    answer += section("image", text=f"registry.k8s.io/etcd:{tag}") + section("tool")
+    return answer + section("ctr", text="/usr/bin/ctr" if ctr else "")
 
 
-def _services(machine):
-    """A kubeadm host has no services except the kubelet."""
-    found = "".join(_section("manifest", name, text="") for name in machine.manifests)
-    found += _section("hostname", text=machine.name) + _section("addresses", text=machine.address)
-    return found + _section(
-        "servers", text=(machine.site.external or "https://127.0.0.1:2379") if machine.plane else ""
-    )
+def _layout(machine):
+    binaries = [name for name in ("kubectl", "kubeadm") if name not in machine.missing_binaries]
+    parts = [section("on-path", name, text=f"/usr/bin/{name}") for name in binaries]
+    parts.append(section("flags", "kube-apiserver", text=f"client-ca-file={machine.site.pki.directory}/ca.crt"))
+    parts.append(section("container", text="docker" if machine.power.container else ""))
+    return "".join(parts)
 
 
-def _section(*head, text):
-    return "".join([f"@@{' '.join(head)}\n", *(f" {line}\n" for line in text.splitlines())])
+def _examine(machine):
+    services = "".join(section("service", name) for name in machine.units.binaries)
+    return _look(machine) + services + section("disk", "/", text="overlay 100000000000 1 90000000000 1% /")
 
 
 def _look(machine):
@@ -111,36 +113,41 @@ def _look(machine):
         f"{name}\t{p.version}-1.1\t{'hold' if p.held else 'install'} {p.state}" for name, p in machine.packages.items()
     ]
     parts = [
-        _section("boot", text=f"boot-{machine.boots}"),
-        _section("left", text="\n".join(sorted(machine.left))),
-        _section("os", text="Debian GNU/Linux 12 (bookworm)\n/usr/bin/apt-get"),
-        _section("server", text=f"https://{machine.address if machine.asks_itself else 'api.example.org'}:6443"),
-        _section("kubeadm", text=f"v{machine.packages['kubeadm'].version}"),
-        _section("kubelet", text=f"Kubernetes v{machine.packages['kubelet'].version}"),
-        _section("running", running, text=f"Kubernetes v{machine.running}"),
-        _section("installed", text="\n".join(installed)),
-        _section("unfinished", text=machine.unfinished),
-        _section("images", text="\n".join(machine.images)),
+        section("boot", text=f"boot-{machine.boots}"),
+        section("left", text="\n".join(sorted(machine.left))),
+        section("os", text="Debian GNU/Linux 12 (bookworm)\n/usr/bin/apt-get"),
+        section("server", text=f"https://{machine.address if machine.asks_itself else 'api.example.org'}:6443"),
+        section("kubeadm", text=f"v{machine.packages['kubeadm'].version}"),
+        section("kubelet", text=f"Kubernetes v{machine.packages['kubelet'].version}"),
+        section("running", running, text=f"Kubernetes v{machine.running}"),
+        section("installed", text="\n".join(installed)),
+        section("unfinished", text=machine.unfinished),
+        section("images", text="\n".join(machine.images)),
     ]
     lists = [path for path in machine.files if path.endswith((".list", ".sources"))]
     named = {path: minors_named(machine.files[path]) for path in sorted(lists)}
-    parts += [_section("source", path, *minors, text="deb …") for path, minors in named.items() if minors]
-    parts += [_section("stray", path, text="") for path in machine.files if path.startswith(f"{MANIFESTS}/")]
-    parts += [_section("manifest", f"{MANIFESTS}/{name}.yaml", text=_manifest(machine, name)) for name in STATIC
+    parts += [section("source", path, *minors, text="deb …") for path, minors in named.items() if minors]
+    parts += [section("stray", path) for path in machine.files if _is_stray(path)]
+    parts += [section("manifest", f"{MANIFESTS}/{name}.yaml", text=machine.manifest(name)) for name in STATIC
               if name in machine.manifests]  # fmt: skip
-    parts += [_section("component", name, "7", text=_says(name, machine.components[name])) for name in STATIC
+    parts += [section("component", name, "7", text=_says(name, machine.components[name])) for name in STATIC
               if machine.up(name)]  # fmt: skip
     return "".join(parts)
 
 
+def _is_stray(path):
+    directory, _, name = path.rpartition("/")
+    return directory == MANIFESTS and name.removesuffix(".yaml") not in STATIC
+
+
 def _reboot(machine):
-    return _section({True: "required", False: "current", None: "unknown"}[machine.needs_reboot], text="")
+    return section({True: "required", False: "current", None: "unknown"}[machine.needs_reboot])
 
 
 def _boot(machine):
     units = {"containerd": "active", "kubelet": "active", **machine.faults.get("units", {})}
-    return _section("boot", text=f"boot-{machine.boots}") + "".join(
-        _section("unit", name, state, text="") for name, state in units.items()
+    return section("boot", text=f"boot-{machine.boots}") + "".join(
+        section("unit", name, state) for name, state in units.items()
     )
 
 
@@ -150,29 +157,17 @@ def _kept(machine):
         directory = f"{BACKUPS}/kubeadm-backup-manifests-{when}"
         for name, version in versions.items():
             tag = version if name == "etcd" else f"v{version}"
-            parts.append(_section("manifest", f"{directory}/{name}.yaml", directory, text=f"image: {name}:{tag}"))
+            parts.append(section("manifest", f"{directory}/{name}.yaml", directory, text=f"image: {name}:{tag}"))
         copy = f"{BACKUPS}/kubeadm-backup-etcd-{when}"
-        parts += [_section("data", f"{copy}/etcd", copy, text="")] if data else []
+        parts += [section("data", f"{copy}/etcd", copy)] if data else []
     running = [e for e in machine.errands.values() if e.state == "running"]
-    parts += [_section("work", "kubeadm", "77", text="") for e in running if "kubeadm" in e.argv]
-    return "".join([*parts, _section("end", text="")])
+    parts += [section("work", "kubeadm", "77") for e in running if "kubeadm" in e.argv]
+    return "".join([*parts, section("end")])
 
 
 def _other_data(machine, now, new):
     then = "/var/lib/etcd" if new.endswith(".yaml") else new
-    return "" if now == then else _section("other", then, text=machine.written.get(then, ""))
-
-
-def _manifest(machine, name):
-    tag = machine.manifests[name] if name == "etcd" else f"v{machine.manifests[name]}"
-    flags = {
-        "kube-apiserver": (f"--advertise-address={machine.address}", *machine.server_flags),
-        "kube-controller-manager": (f"--cluster-name={machine.site.cluster_name}",),
-        "etcd": (f"--data-dir={machine.data_dir}",),
-    }.get(name, ())
-    flags += (f"--emulated-version={machine.emulates[name]}",) if machine.emulates.get(name) else ()
-    command = "".join(f"    - {word}\n" for word in (name, *flags))
-    return f"kind: Pod\nspec:\n  containers:\n  - command:\n{command}    image: registry.k8s.io/{name}:{tag}"
+    return "" if now == then else section("other", then, text=machine.written.get(then, ""))
 
 
 def _says(name, version):
@@ -184,15 +179,16 @@ def _api(machine, lasts_s, since):
     end = since + lasts_s
     broken = machine.breaks("kube-apiserver", since, end)
     machine.site.pass_time(max(0.0, (end if broken is None else broken) - machine.site.wall()))
-    if broken is not None:
-        return _section("broken", "readyz", text="The connection to the server was refused")
-    return _section("version", text=json.dumps({"gitVersion": f"v{machine.server}"}, indent=2))
+    if broken is not None or not (lasts_s or machine.serves()):
+        refused = section("broken", "readyz", text="The connection to the server was refused")
+        return refused + (section("crashed", "kube-apiserver", text=machine.crash_log) if machine.crash_log else "")
+    return section("version", text=json.dumps({"gitVersion": f"v{machine.server}"}, indent=2))
 
 
 def _endpoint(machine):
     if not machine.site.broke("endpoint"):
         return ""
-    return _section("broken", "https://api.example.org:6443", text="Unable to connect to the server: EOF")
+    return section("broken", "https://api.example.org:6443", text="Unable to connect to the server: EOF")
 
 
 def _static_pods(machine):
@@ -201,11 +197,11 @@ def _static_pods(machine):
     stale, late = machine.faults.get("static pods", ()), machine.faults.get("mirrors", ())
     mirrors = "\n".join(f"{n}-{v}" for n, v in machine.manifests.items() if n not in late)
     pods = [
-        _section("pod", name, text=f"{name}-{'stale' if name in stale else version}")
+        section("pod", name, text=f"{name}-{'stale' if name in stale else version}")
         for name, version in machine.components.items()
         if machine.up(name)
     ]
-    return "".join([_section("wanted", text=wanted), _section("mirror", text=mirrors), *pods])
+    return "".join([section("wanted", text=wanted), section("mirror", text=mirrors), *pods])
 
 
 def _connect(machine, words):
@@ -221,42 +217,40 @@ def _connect(machine, words):
         return "No route to host" if there is not machine and (cut or not there.reachable) else ""
 
     pairs = zip(words[::2], words[1::2], strict=True)
-    return "".join(_section("connection", *pair, text=error(*pair)) for pair in pairs)
+    return "".join(section("connection", *pair, text=error(*pair)) for pair in pairs)
 
 
 # ---- etcd -------------------------------------------------------------------------------------------------------
-
-
-def _number(machine):
-    """The id of its member."""
-    return [m.name for m in machine.site.planes()].index(machine.name) + 1
 
 
 def _client(machine):
     return f"https://{machine.name}:2379"
 
 
-def _peer(machine):
-    return f"https://{machine.address}:2380"
-
-
 def _status(machine, endpoint):
     versions = [each.components["etcd"] for each in machine.site.planes() if each.up("etcd")]
+    member = machine.site.members.get(machine.etcd.member_id)
     reported = {
-        "header": {"cluster_id": ID, "member_id": _number(machine), "revision": machine.site.revision, "raft_term": 3},
+        "header": {
+            "cluster_id": ID,
+            "member_id": machine.etcd.member_id,
+            "revision": machine.site.revision,
+            "raft_term": 3,
+        },
         "version": machine.components["etcd"].partition("-")[0],
         "storageVersion": f"{min(versions).rpartition('.')[0]}.0",
         "dbSize": machine.db_size_bytes or len(snapshot_of(machine.name, machine.site.revision)),
         "dbSizeInUse": machine.db_size_bytes,
-        "leader": _number(machine.site.machines[machine.site.leader]),
-        "raftIndex": 100,
-        "raftAppliedIndex": 100,
+        "leader": machine.site.host(machine.site.leader).etcd.member_id,
+        "raftIndex": RAFT_INDEX,
+        "raftAppliedIndex": 0 if member and machine.site.wall() < member.in_sync_at else RAFT_INDEX,
     }
     return {"Endpoint": endpoint, "Status": reported | ({"isLearner": True} if _learner(machine) else {})}
 
 
 def _learner(machine):
-    return machine.faults.get("etcd") == "learner"
+    member = machine.site.members.get(machine.etcd.member_id)
+    return machine.faults.get("etcd") == "learner" or bool(member and member.learner)
 
 
 def _health(machine, endpoint):
@@ -268,32 +262,35 @@ def _health(machine, endpoint):
 
 
 def _member_list(site):
-    return [
-        {"ID": _number(m), "name": m.name, "peerURLs": [_peer(m)], "clientURLs": [_client(m)]}
-        | ({"isLearner": True} if _learner(m) else {})
-        for m in site.planes()
-    ]
+    listed = []
+    for number, member in site.members.items():
+        host = site.machines.get(member.name)
+        client_urls = [f"https://{member.name}:2379"] if member.name else []
+        entry = {"ID": number, "name": member.name, "peerURLs": [member.peer], "clientURLs": client_urls}
+        listed.append(entry | {"isLearner": True} if member.learner or (host and _learner(host)) else entry)
+    return listed
 
 
 def _membership(machine, extra_pages):
     if not machine.up("etcd"):
-        return _section("failed", text="etcd is not running")
+        return section("failed", text="etcd is not running")
     active = _member_list(machine.site)
-    return membership_answer(_number(machine), active, [*active, *machine.stale_members], extra_pages)
+    return membership_answer(machine.etcd.member_id, active, [*active, *machine.stale_members], extra_pages)
 
 
 def _etcd(machine):
-    stacked = _section("stacked", text="") if "etcd" in machine.manifests else ""
-    if not machine.up("etcd") or machine.faults.get("etcd") == "mute":
+    stacked = section("stacked") if "etcd" in machine.manifests else ""
+    site, running = machine.site, machine.site.members.running()
+    own = site.members.get(machine.etcd.member_id)
+    if machine not in running.values() or own.learner or machine.faults.get("etcd") == "mute":
         return stacked
-    planes = machine.site.planes()
-    members = _member_list(machine.site)
-    statuses = [_status(m, _client(m)) for m in planes if m.up("etcd")]
-    health = [_health(m, _client(m)) for m in planes]
-    said = stacked + _section("members", text=json.dumps({"members": members}))
-    said += _section("status", text=json.dumps(statuses)) + _section("health", text=json.dumps(health))
+    members = _member_list(site)
+    statuses = [_status(m, _client(m)) for m in running.values()]
+    health = [_health(m, _client(m)) for m in site.planes() if m.etcd.member_id in site.members]
+    said = stacked + section("members", text=json.dumps({"members": members}))
+    said += section("status", text=json.dumps(statuses)) + section("health", text=json.dumps(health))
     cut_short, alarms = machine.faults.get("etcd") == "cut short", json.dumps({"alarms": machine.site.alarms})
-    return said + _section("alarms", text="" if cut_short else alarms)
+    return said + section("alarms", text="" if cut_short else alarms)
 
 
 def _etcd_elsewhere(machine):
@@ -312,66 +309,62 @@ def _etcd_elsewhere(machine):
     ]
     ill = machine.faults.get("etcd") == "unhealthy"
     health = [{"endpoint": url, "health": not ill} for url in urls]
-    said = _section("members", text=json.dumps({"members": members})) + _section("status", text=json.dumps(statuses))
+    said = section("members", text=json.dumps({"members": members})) + section("status", text=json.dumps(statuses))
     return (
-        said
-        + _section("health", text=json.dumps(health))
-        + _section("alarms", text=json.dumps({"alarms": site.alarms}))
+        said + section("health", text=json.dumps(health)) + section("alarms", text=json.dumps({"alarms": site.alarms}))
     )
 
 
-def _etcd_manifest(machine):
-    """As kubeadm writes it when a member joins: with all members at that time."""
-    planes = machine.site.planes()
-    there = planes[: planes.index(machine) + 1]
-    flags = {
-        "initial-advertise-peer-urls": _peer(machine),
-        "initial-cluster": ",".join(f"{m.name}={_peer(m)}" for m in there),
-        "name": machine.name,
-    }
-    lines = "".join(f"    - --{name}={value}\n" for name, value in flags.items())
-    return _manifest(machine, "etcd").replace("    - etcd\n", f"    - etcd\n{lines}")
-
-
-def _etcd_host(machine):
-    """In the format of captured output."""
+def _etcd_host(machine, wanted=""):
+    """In the format of captured output. With `moved`, it also looks for manifests outside the kubelet's directory."""
     site, local = machine.site, "https://127.0.0.1:2379"
-    manifest = "etcd" in machine.manifests
-    found = _section("manifest", f"{MANIFESTS}/etcd.yaml", text=_etcd_manifest(machine)) if manifest else ""
-    if "kube-apiserver" in machine.manifests:
-        image = f"registry.k8s.io/kube-apiserver:v{machine.manifests['kube-apiserver']}"
-        found += _section("apiserver", text=image)
-    found += _section("servers", text=(site.external or local) if machine.plane else "")
-    ca_sha256 = f"{machine.ca_sha256 or site.ca_sha256}  /etc/kubernetes/pki/ca.crt"
-    found += _section("authority", text=ca_sha256 if machine.plane else "")
-    if machine.up("etcd"):
-        flags = {
-            "name": machine.name,
-            "data-dir": machine.data_dir,
-            "wal-dir": "",
-            "listen-client-urls": f"{local},{_client(machine)}",
-            "advertise-client-urls": _client(machine),
-            "initial-advertise-peer-urls": _peer(machine),
-            "listen-metrics-urls": "http://127.0.0.1:2381",
-        }
-        found += _section("process", "548", text="\n".join(f"{name}={value}" for name, value in flags.items()))
-        found += _section("cgroup", text="0::/kubelet.slice/kubelet-kubepods.slice/cri-containerd-1.scope")
-        found += _section("version", text=_says("etcd", machine.components["etcd"]))
-        for name in ("etcdctl", "etcdutl"):
-            found += _section("tool", name, f"/proc/548/root/usr/local/bin/{name}", text="")
-        found += _section("status", text=json.dumps([_status(machine, local)]))
-        found += _section("health", text=json.dumps([_health(machine, local)]))
-        found += _section("metrics", text="")
-        found += _section("defragmented", text=str(machine.etcd.defragmented_at or ""))
+    manifests = machine.manifests | (machine.etcd.moved_by_hand if wanted == "moved" else {})
+    manifest, service = "etcd" in manifests, "etcd" in machine.units.binaries
+    found = machine.etcd.describe_moved() if wanted == "moved" else ""
     if manifest:
+        found += section("manifest", f"{MANIFESTS}/etcd.yaml", text=machine.etcd.manifest())
+    if "kube-apiserver" in manifests:
+        found += section("apiserver", text=f"registry.k8s.io/kube-apiserver:v{manifests['kube-apiserver']}")
+    found += "".join(section("unit", name, f"{name}.service") for name in STATIC if name in machine.units.binaries)
+    if service:
+        found += section("directory", machine.data_dir) + section("home", "/usr/local/bin")
+    found += section("servers", text=(site.external or local) if machine.plane else "")
+    ca_sha256 = f"{machine.ca_sha256 or site.ca_sha256}  /etc/kubernetes/pki/ca.crt"
+    found += section("authority", text=ca_sha256 if machine.plane else "")
+    flags = {
+        "name": machine.name,
+        "data-dir": machine.data_dir,
+        "wal-dir": "",
+        "listen-client-urls": f"{local},{_client(machine)}",
+        "advertise-client-urls": _client(machine),
+        "initial-advertise-peer-urls": machine.etcd.peer,
+        "listen-metrics-urls": "http://127.0.0.1:2381",
+    }
+    settings = "\n".join(f"{name}={value}" for name, value in flags.items())
+    if service and not machine.up("etcd"):
+        found += section("configured", text=settings)
+        found += "".join(section("tool", name, f"/usr/local/bin/{name}") for name in ("etcdctl", "etcdutl"))
+    if machine.up("etcd"):
+        cgroup = (
+            "system.slice/etcd.service" if service else "kubelet.slice/kubelet-kubepods.slice/cri-containerd-1.scope"
+        )
+        found += section("process", "548", text=settings) + section("cgroup", text=f"0::/{cgroup}")
+        found += section("version", text=_says("etcd", machine.components["etcd"]))
+        for name in ("etcdctl", "etcdutl"):
+            found += section("tool", name, f"/proc/548/root/usr/local/bin/{name}")
+        found += section("status", text=json.dumps([_status(machine, local)]))
+        found += section("health", text=json.dumps([_health(machine, local)]))
+        found += section("metrics")
+        found += section("defragmented", text=str(machine.etcd.defragmented_at or ""))
+    if manifest or service:
         disk = f"/dev/vda 270553174016 53954486272 {machine.free_bytes} 56% /var"
-        found += _section("data", machine.data_dir, text=f"0 0 700 ?\nno\n{disk}\n129916928\nmember")
-    return found + _section("end", text="")
+        found += section("data", machine.data_dir, text=f"0 0 700 ?\nno\n{disk}\n129916928\nmember")
+    return found + section("end")
 
 
 def _etcd_hash(machine, revision):
     if not machine.up("etcd"):
-        return _section("end", text="")
+        return section("end")
     fault = machine.faults.get("etcd")
     digest = hashlib.sha256(f"{revision} {fault == 'differs'}".encode()).digest()
     at = machine.faults.get("hash", revision)
@@ -383,15 +376,15 @@ def _etcd_hash(machine, revision):
     answer = [{"Endpoint": "https://127.0.0.1:2379", "HashKV": reported}]
     # A learner does not serve it.
     said = "" if fault in ("mute", "learner") or at is None else json.dumps(answer)
-    return _section("hash", text=said) + _section("end", text="")
+    return section("hash", text=said) + section("end")
 
 
 def _offers(machine, minor, key=""):
     if machine.needed_key not in ("", key):
-        return _section("update", "100", text="W: GPG error: EXPKEYSIG") + _section("madison", text="") + machine.keys
+        return section("update", "100", text="W: GPG error: EXPKEYSIG") + section("madison") + machine.keys
     versions = machine.offers.get(minor, ())
     if not versions:
-        return _section("update", "100", text="E: The repository does not have a Release file.") + _section(
+        return section("update", "100", text="E: The repository does not have a Release file.") + section(
             "madison", text=""
         )
     lines = [
@@ -400,11 +393,11 @@ def _offers(machine, minor, key=""):
         for v in versions
         if name not in machine.lacks
     ]
-    return _section("update", "0", text="") + _section("madison", text="\n".join(lines)) + machine.keys
+    return section("update", "0") + section("madison", text="\n".join(lines)) + machine.keys
 
 
 def _working_directory(machine, directory, program):
     files = {path: content for path, content in machine.files.items() if path.startswith(f"{directory}/")}
     listed = "\n".join(f"{hashlib.sha256(content).hexdigest()}  {path}" for path, content in files.items())
-    found = _section("program", text=program if program in machine.programs else "")
-    return (_section("files", text=listed) if files else "") + found
+    found = section("program", text=program if program in machine.programs else "")
+    return (section("files", text=listed) if files else "") + found

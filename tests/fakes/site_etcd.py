@@ -1,17 +1,21 @@
-"""etcd's data and the static pods around it, on a host of the simulated cluster: what a restore's scripts do there.
+"""etcd's data and the components around it, on a host of the simulated cluster: restores and member replacements.
 
-`tests/scenario/commands/etcd/restore/test_restore_scripts.py` runs the real scripts.
+`tests/scenario/commands/etcd` also runs the real scripts.
 """
 
+import hashlib
 import io
-from dataclasses import dataclass
+import re
+from dataclasses import dataclass, replace
 
+from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.restore import steps
-from orchestrator.maintenance.components.static_pod_steps import StartStaticPods, StopStaticPods
+from orchestrator.maintenance.components.static_pod_steps import RESTORE, StartStaticPods, StopStaticPods
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.snapshots.snapshot import examine
-from orchestrator.shell import parameters
 from tests.fakes import scripts
+from tests.fakes.services import section
+from tests.fakes.site_parts import HostPart, ScriptFailed
 
 ALARMS = {"NOSPACE": 1, "CORRUPT": 2}
 _RESTORE_DATA = scripts.whole("commands/etcd/restore/restore_data.sh")
@@ -28,54 +32,80 @@ class Data:
     configuration: tuple[str, str] | None = None  # kubeadm's version and the rest of its ConfigMap, if known
 
 
-class ScriptFailed(Exception):
-    """The script exits with an error, and prints this message."""
-
-
-class EtcdOnHost:
-    """The copies of etcd's data on one host, and the manifests that a run has moved aside.
+class EtcdOnHost(HostPart):
+    """The copies of etcd's data on one host, and the manifests that are not in the kubelet's directory.
 
     Attributes:
-        live: What etcd starts on. `staged`, `old`, `raised` and `discarded` are the copies of a restore and its undo.
-        start_delay_s: Component -> how long it takes to respond after its process has started.
+        live: What etcd starts on; None for an empty directory. `staged`, `old`, `raised` and `discarded` are the
+            copies of a restore or a replacement, and of its undo.
+        member_id: The member whose data the host has.
+        damaged: etcd exits when it reads the live data.
+        aside: Component -> version, of the manifests that a run has moved. `moved_by_hand`: those in /root.
+        joins: The `--initial-cluster` of an existing cluster, from the manifest or from a drop-in.
     """
 
     def __init__(self, machine):
-        self._machine, self._site = machine, machine.site
-        self.live = Data("original")
+        super().__init__(machine)
+        self.live, self.member_id, self.damaged = Data("original"), None, False
         self.staged = self.old = self.raised = self.discarded = None
         self.old_directory = ""
-        self.aside = {}
-        self.start_delay_s = {}
+        self.aside, self.moved_by_hand = {}, {}
+        self.joins = ""
         self.compacted, self.defragmented_at = 1, None
+        self._old_is_damaged = False
 
-    def carry_out(self, argv):
-        """Run a script, and return rc, stdout and stderr; None if it is not one of these."""
-        handlers = {
-            StopStaticPods.shell: self._stop,
-            StartStaticPods.shell: self._start,
-            _RESTORE_DATA: self._restore_data,
-            steps.SwapData.shell: self._swap,
-            steps.PutOldDataBack.shell: self._put_back,
-            steps.ForgetOldData.shell: self._forget,
-            ETCDCTL: self._etcdctl,
-            _DEFRAGMENT: self._etcdctl,
+    @property
+    def peer(self):
+        return f"https://{self.machine.address}:2380"
+
+    def answers(self):
+        return {RESTORE: self._describe, replacement.MEMBER_HOST: self._describe_member}
+
+    def commands(self):
+        return {
+            StopStaticPods.shell: self.stop,
+            StartStaticPods.shell: self.start,
+            steps.CollectManifests.shell: self.collect_manifests,
+            _RESTORE_DATA: self.restore_data,
+            steps.SwapData.shell: self.swap,
+            steps.PutOldDataBack.shell: self.put_back,
+            steps.ForgetOldData.shell: self.forget,
+            replacement.SetDataAside.shell: self.set_data_aside,
+            replacement.UpdateManifest.shell: self.copy_manifest,
+            replacement.JoinByUnit.shell: self.add_drop_in,
+            replacement.RemoveJoinFiles.shell: self.remove_drop_in,
+            replacement.PutMemberDataBack.shell: self.put_member_data_back,
+            replacement.ReturnStaticPods.shell: self.start,
+            replacement.ForgetMemberData.shell: self.forget,
+            ETCDCTL: self.etcdctl,
+            _DEFRAGMENT: self.etcdctl,
         }
-        if argv[:2] != ["sh", "-c"] or argv[2] not in handlers:
-            return None
-        try:
-            handlers[argv[2]](**_named(argv[2], argv[4:]))
-        except ScriptFailed as error:
-            return 1, b"", f"{error}\n".encode()
-        return 0, b"", b""
 
-    def describe(self, section, _plan, data, target="", _units=""):
-        """Answer the query `RESTORE`."""
-        machine, in_use = self._machine, self._machine.data_dir == (target or data)
+    def manifest(self):
+        """Return etcd.yaml. kubeadm lists the members that existed when this one joined."""
+        earlier = [member for number, member in self.site.members.items() if number <= (self.member_id or 0)]
+        flags = [
+            f"--initial-advertise-peer-urls={self.peer}",
+            f"--initial-cluster={self.joins or ','.join(f'{member.name}={member.peer}' for member in earlier)}",
+            *(["--initial-cluster-state=existing"] if self.joins else []),
+            f"--name={self.machine.name}",
+        ]
+        lines = "".join(f"    - {flag}\n" for flag in flags)
+        version = (self.machine.manifests | self.aside | self.moved_by_hand)["etcd"]
+        return self.machine.manifest("etcd", version).replace("    - etcd\n", f"    - etcd\n{lines}")
+
+    def describe_moved(self):
+        """Return the sections about the manifests that somebody has moved away."""
+        digests = {name: hashlib.sha256(name.encode()).hexdigest() for name in self.moved_by_hand}
+        return "".join(section("absent", name, text=f"{digest}  /root/{name}.yaml") for name, digest in digests.items())
+
+    def _describe(self, _plan, data, target="", _units=""):
+        machine, in_use = self.machine, self.machine.data_dir == (target or data)
         parts = [
             section("manifests", text="\n".join(f"./{name}.yaml" for name in machine.manifests)),
             section("aside", text="\n".join(f"./{name}.yaml" for name in self.aside)),
-            *(section("process", name, "7", text="") for name in machine.components),
+            *(section("held" if name in machine.units.holds else "free", name) for name in machine.units.binaries),
+            *(section("process", name, "7") for name in machine.components),
             section("before", self.old_directory, text="70000000") if self.old else "",
         ]
         marks = {
@@ -84,112 +114,173 @@ class EtcdOnHost:
             "raised": self.raised,
             "released": self.discarded,
             "occupied": target and in_use,
-            "member": in_use or not target,
+            "member": self.live and (in_use or not target),
             "pointed": in_use,
             "elsewhere": not in_use,
             "end": True,
         }
-        return "".join([*parts, *(section(name, text="") for name, present in marks.items() if present)])
+        return "".join([*parts, *(section(name) for name, present in marks.items() if present)])
 
-    # ---- static pods ------------------------------------------------------------------------------------------------
+    def _describe_member(self, plan, *places):
+        parts = [self._describe(plan, *places), section("there")]
+        if "etcd" in self.aside:
+            path = _aside_path(plan)
+            parts.append(section("etcd", path, "600", "root:root", text=self.machine.files[path].decode()))
+        elif "etcd" in self.machine.manifests:
+            parts.append(
+                section("etcd", "/etc/kubernetes/manifests/etcd.yaml", "600", "root:root", text=self.manifest())
+            )
+        elif self.joins:
+            parts.append(section("joins", text=self.joins))
+        return "".join([*parts, section("whole")])
 
-    def _stop(self, names, **_):
-        machine, site = self._machine, self._site
+    # ---- the etcd process -------------------------------------------------------------------------------------------
+
+    def starts(self):
+        """Return whether etcd stays up when it is started. The first member to start decides what the cluster has."""
+        site = self.site
+        if self.live is None:
+            self.member_id = site.members.join(self.machine, self.joins)
+            if self.member_id is None:
+                return False
+            self.live = site.machines[site.leader].etcd.live
+        if self.damaged or self.member_id not in site.members:
+            return False
+        site.rules.etcd_starts(self.machine)
+        if self.live.revision and not any("etcd" in other.components for other in site.planes()):
+            site.revision = self.live.revision
+            site.alarms = [{"memberID": 1, "alarm": alarm} for alarm in self.live.alarms]
+            if self.live.configuration:
+                site.kubernetes, site.stored = self.live.configuration
+        return True
+
+    def stops(self):
+        site = self.site
+        alarms = tuple(alarm["alarm"] for alarm in site.alarms)
+        self.live = replace(self.live, revision=site.revision, alarms=alarms)
+        self.live = replace(self.live, configuration=(site.kubernetes, site.stored))
+
+    def etcdctl(self, arguments, **_):
+        if not self.machine.up("etcd"):
+            raise ScriptFailed("context deadline exceeded")
+        match arguments:
+            case ["alarm", "disarm"]:
+                self.site.alarms = []
+            case ["compact", _, revision]:
+                for machine in self.site.planes():
+                    machine.etcd.compacted = int(revision)
+            case ["defrag"]:
+                self.defragmented_at = int(self.site.wall())
+            case _:
+                self.site.members.change(self.machine, arguments)
+
+    # ---- components -------------------------------------------------------------------------------------------------
+
+    def stop(self, plan, names, **_):
+        machine = self.machine
         for name in names:
             if name == "etcd" and name in machine.components:
-                site.rules.etcd_stops_for_a_restore(machine)
-                alarms = tuple(alarm["alarm"] for alarm in site.alarms)
-                self.live = Data(self.live.token, site.revision, alarms, (site.kubernetes, site.stored))
-            if name in machine.manifests:
+                replaces_member = plan.startswith("replace")
+                (self.site.rules.etcd_stops if replaces_member else self.site.rules.etcd_stops_for_a_restore)(machine)
+            if name in machine.units.binaries:
+                machine.units.stop(name, hold=plan)
+            elif name in machine.manifests:
+                if name == "etcd":
+                    machine.files[_aside_path(plan)] = self.manifest().encode()
                 self.aside[name] = machine.manifests.pop(name)
-            machine.components.pop(name, None)
+                machine.stop_component(name)
 
-    def _start(self, names, **_):
-        machine, site = self._machine, self._site
+    def start(self, plan, names, **_):
+        machine = self.machine
         for name in names:
-            if name in self.aside:
-                machine.manifests[name] = self.aside.pop(name)
-            if name in machine.components:
+            if name in machine.units.binaries:
+                machine.units.start(name)
                 continue
             if name == "etcd":
-                site.rules.etcd_starts(machine)
-                if not any("etcd" in other.components for other in site.planes()):
-                    self._serve_live_data()
-            machine.components[name] = machine.manifests[name]
-            if delay_s := self.start_delay_s.get(name):
-                machine.gone((name,), 0.0, delay_s)
+                self._read_manifest(machine.files.pop(_aside_path(plan), b"").decode())
+            if name in self.aside:
+                machine.manifests[name] = self.aside.pop(name)
+            machine.start_component(name)
 
-    def _serve_live_data(self):
-        site = self._site
-        site.revision = self.live.revision
-        site.alarms = [{"memberID": 1, "alarm": alarm} for alarm in self.live.alarms]
-        if self.live.configuration:
-            site.kubernetes, site.stored = self.live.configuration
+    def _read_manifest(self, text):
+        if "--initial-cluster-state=existing" in text:
+            self.joins = re.search(r"--initial-cluster=(\S+)", text)[1]
 
-    def _require_stopped(self):
-        for name in ("etcd", "kube-apiserver"):
-            if name in self._machine.components:
+    def collect_manifests(self, manifests, **_):
+        for name in manifests[::3]:
+            if name in self.moved_by_hand:
+                self.aside[name] = self.moved_by_hand.pop(name)
+
+    def _require_stopped(self, *names):
+        for name in names:
+            if name in self.machine.components:
                 raise ScriptFailed(f"{name} is still running")
 
-    # ---- data -------------------------------------------------------------------------------------------------------
+    # ---- restores ---------------------------------------------------------------------------------------------------
 
-    def _restore_data(self, purpose, snapshot, token, bump, **_):
-        content = self._machine.files[snapshot]
-        found = examine(io.BytesIO(content))
+    def data_from(self, snapshot, token, bump):
+        """Return what `etcdutl snapshot restore` makes of a file on the host."""
+        found = examine(io.BytesIO(self.machine.files[snapshot]))
         alarms = tuple(ALARMS[alarm.split()[0]] for alarm in found.alarms)
-        data = Data(token, found.revision + int(bump), alarms, self._site.configurations.get(found.revision))
-        if purpose == "raise":
-            self.raised = data
-        else:
-            self.staged = data
+        return Data(token, found.revision + int(bump), alarms, self.site.configurations.get(found.revision))
 
-    def _swap(self, plan, data, target, **_):
-        self._require_stopped()
+    def restore_data(self, purpose, snapshot, token, bump, **_):
+        if purpose == "raise":
+            self.raised = self.data_from(snapshot, token, bump)
+        else:
+            self.staged = self.data_from(snapshot, token, bump)
+
+    def swap(self, plan, data, target, **_):
+        self._require_stopped("etcd", "kube-apiserver")
         if self.old:
             return
         if not self.staged:
             raise ScriptFailed("nothing was restored")
         self.old, self.live, self.staged = self.live, self.staged, None
         self.old_directory = data if target else f"{data}.before-{plan}"
-        self._machine.data_dir = target or data
-        self._machine.files[f"{self.old_directory}/member/snap/db"] = self._site.snapshot(self._machine, self.old)
+        self.machine.data_dir = target or data
+        self.machine.files[f"{self.old_directory}/member/snap/db"] = self.site.snapshot(self.machine, self.old)
 
-    def _put_back(self, data, raised, served, **_):
+    def put_back(self, data, raised, served, **_):
         if self.old:
-            self._require_stopped()
+            self._require_stopped("etcd", "kube-apiserver")
             self.discarded = self.live if served == "yes" else None
             self.live = self.raised if raised == "yes" else self.old
-            self._machine.data_dir = data
+            self.machine.data_dir = data
             self._delete_old()
         self.staged = self.raised = None
 
-    def _forget(self, **_):
+    def forget(self, **_):
         self._delete_old()
         self.staged = self.raised = self.discarded = None
 
     def _delete_old(self):
-        self._machine.files.pop(f"{self.old_directory}/member/snap/db", None)
+        self.machine.files.pop(f"{self.old_directory}/member/snap/db", None)
         self.old = None
 
-    def _etcdctl(self, arguments, **_):
-        if not self._machine.up("etcd"):
-            raise ScriptFailed("context deadline exceeded")
-        match arguments:
-            case ["alarm", "disarm"]:
-                self._site.alarms = []
-            case ["compact", _, revision]:
-                for machine in self._site.planes():
-                    machine.etcd.compacted = int(revision)
-            case ["defrag"]:
-                self.defragmented_at = int(self._site.wall())
-            case _:
-                raise AssertionError(f"this host does not know etcdctl {arguments}")
+    # ---- replacing the member ---------------------------------------------------------------------------------------
+
+    def set_data_aside(self, plan, data, **_):
+        self._require_stopped("etcd")
+        if self.live and not self.old:
+            self.old, self.old_directory, self._old_is_damaged = self.live, f"{data}.before-{plan}", self.damaged
+        self.live, self.damaged = None, False
+
+    def put_member_data_back(self, **_):
+        self._require_stopped("etcd")
+        if self.old:
+            self.live, self.old, self.damaged = self.old, None, self._old_is_damaged
+
+    def copy_manifest(self, plan, **_):
+        path = _aside_path(plan)
+        self.machine.files.setdefault(path.replace(".yaml", ".before"), self.machine.files[path])
+
+    def add_drop_in(self, cluster, **_):
+        self.joins = cluster
+
+    def remove_drop_in(self, **_):
+        self.joins = ""
 
 
-def _named(script, words):
-    """Return a script's arguments by the names that it declares. A last name with `...` takes the rest."""
-    *names, last = parameters(script)
-    values = dict(zip(names, words, strict=False))
-    if last.endswith("..."):
-        return values | {last.removesuffix("..."): words[len(names) :]}
-    return values | {last: words[len(names)]}
+def _aside_path(plan):
+    return f"/etc/kubernetes/orchestrator-{plan}/etcd.yaml"

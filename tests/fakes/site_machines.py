@@ -8,7 +8,7 @@ import json
 import re
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.packages import KUBERNETES
@@ -23,15 +23,23 @@ from orchestrator.maintenance.backups.steps import _COLLECT
 from orchestrator.maintenance.rolling.steps import CLEAR
 from orchestrator.maintenance.snapshots.snapshot import examine
 from orchestrator.maintenance.system.command_steps import RUN_USER_COMMAND
-from orchestrator.maintenance.system.package_steps import FETCH
+from orchestrator.maintenance.system.package_steps import FETCH, FETCH_AND_INSTALL
 from orchestrator.maintenance.system.package_steps import INSTALL as INSTALL_UPDATES
 from orchestrator.maintenance.system.reboot_steps import REBOOT_COMMAND
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
-from tests.fakes.scripts import unchained
+from tests.fakes.scripts import named, unchained
 from tests.fakes.site_etcd import EtcdOnHost
+from tests.fakes.site_joining import JoiningOnHost
+from tests.fakes.site_own_api import OwnApiOnHost
+from tests.fakes.site_parts import ScriptFailed
+from tests.fakes.site_pki import PkiOnHost
+from tests.fakes.site_power import PowerOnHost
+from tests.fakes.site_rebuild import RebuildOnHost
+from tests.fakes.site_signing_keys import SigningKeysOnHost
+from tests.fakes.site_units import UnitsOnHost
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
 ENDPOINT = "https://api.example.org:6443"
@@ -73,22 +81,31 @@ def static_of(name, version):
 
 
 @lru_cache(maxsize=4096)
-def snapshot_of(node, revision, alarms=()):
+def snapshot_of(node, revision, alarms=(), configuration=""):
     """A snapshot of the member on a node, with etcd at a revision. Alarms are given by their numbers."""
+    objects = dict.fromkeys(KEYS if revision else (), b"x")
+    if configuration:
+        objects[b"/registry/configmaps/kube-system/kubeadm-config"] = boltfiles.config_map(
+            ClusterConfiguration=configuration
+        )
     keys = boltfiles.Keys()
-    keys.main = revision - len(KEYS)
-    for key in KEYS if revision else ():
-        keys.put(key)
-    members = [(b"8e9e05c52164694d", boltfiles.member(name=node))]
+    keys.main = revision - (len(objects) or len(KEYS))
+    for key, value in objects.items():
+        keys.put(key, value)
+    members = [(b"8e9e05c52164694d", boltfiles.member(name=node, address="198.18.0.11"))]
     rows = [(boltfiles.field(1, boltfiles.MEMBER) + boltfiles.field(2, alarm), b"") for alarm in alarms]
     return boltfiles.snapshot(keys.pairs, members=members, alarm=rows)
 
 
 @lru_cache(maxsize=64)
-def recovery_of(node, without=""):
+def recovery_of(node, without="", ca=""):
     """A recovery set as a host packs it, optionally without one of its files."""
-    found = {**recoverysets.texts(node), f"{PKI}/ca.crt": node, f"{PKI}/ca.key": SECRET.decode()}
+    found = {**recoverysets.texts(node), f"{PKI}/ca.crt": ca or node, f"{PKI}/ca.key": SECRET.decode()}
     return recoverysets.archive({path: text for path, text in found.items() if path != without})
+
+
+def _source_list(version):
+    return f"deb http://198.18.0.1:8089/core:/stable:/v{minor_of(version)}/deb/ /\n".encode()
 
 
 def minors_named(text):
@@ -154,13 +171,17 @@ class FakeMachine:
         copied_server_flags: `server_flags` in kubeadm's copies; None for the present ones.
         replaced_manifests: The directory of a rollback -> what it replaced.
         emulates: Component -> the `--emulated-version` of its manifest. `images`: those in the runtime's store.
+        start_delay_s: Component -> how long it takes to respond after its process has started.
+        crash_log: The last line that its API server logs before it exits; "" if it stays up.
+        missing_binaries: Those that are not installed.
+        etcd, joining, pki, power, units: Its other parts; see `HostPart`.
     """
 
-    def __init__(self, site, name, address, version, *, plane):
+    def __init__(self, site, name, address, version):
         self.site = site
         self.name = name
         self.address = address
-        self.asks_itself = plane
+        self.asks_itself = False
         self.keys = self.needed_key = ""
         self.offers, self.lacks = dict(OFFERS), set()
         self.ahead_s, self.requested = 0.0, []
@@ -174,12 +195,11 @@ class FakeMachine:
         self.answers, self.suffix = {}, ""
         self.packages = {each: FakePackage(version) for each in KUBERNETES}
         self.unfinished = ""
-        self.files = {LIST: f"deb http://198.18.0.1:8089/core:/stable:/v{minor_of(version)}/deb/ /\n".encode()}
+        self.files = {LIST: _source_list(version)}
         self.modes = {}
         self.server_flags, self.ca_sha256 = (), ""
         self.data_dir, self.written = "/var/lib/etcd", {}
-        self.manifests = {each: static_of(each, version) for each in STATIC} if plane else {}
-        self.components = dict(self.manifests)
+        self.manifests, self.components = {}, {}
         self.running = self.settings = version
         self.replaced = False
         self.fetched = set()
@@ -199,12 +219,31 @@ class FakeMachine:
         self.system = FakeSystem()
         self.off_at = 0.0
         self.old_pods = set()
-        self.etcd = EtcdOnHost(self)
+        self.start_delay_s, self.crash_log, self.missing_binaries = {}, "", set()
+        self.etcd, self.joining, self.pki = EtcdOnHost(self), JoiningOnHost(self), PkiOnHost(self)
+        self.power, self.units, self.rebuild = PowerOnHost(self), UnitsOnHost(self), RebuildOnHost(self)
         self._gone = []
+
+    @cached_property
+    def parts(self):
+        others = (OwnApiOnHost(self), SigningKeysOnHost(self))
+        return (self.etcd, self.joining, self.pki, self.power, self.units, self.rebuild, *others)
+
+    @cached_property
+    def part_answers(self):
+        return {query: answer for part in self.parts for query, answer in part.answers().items()}
+
+    @cached_property
+    def _part_commands(self):
+        return {script: handler for part in self.parts for script, handler in part.commands().items()}
+
+    @cached_property
+    def _part_jobs(self):
+        return {script: handler for part in self.parts for script, handler in part.jobs().items()}
 
     @property
     def plane(self):
-        return bool(self.manifests or self.etcd.aside)
+        return any(name in self.manifests or name in self.etcd.aside or name in self.units.binaries for name in STATIC)
 
     @property
     def server(self):
@@ -223,7 +262,66 @@ class FakeMachine:
         """Whether a job of that program is running."""
         return any(e.state == "running" and program in e.argv for e in self.errands.values())
 
-    # ---- static pods ------------------------------------------------------------------------------------------------
+    def heartbeat_at(self):
+        """When its kubelet last renewed its Lease."""
+        now = self.site.wall()
+        if not self.on:
+            return self.off_at
+        return self.units.kubelet_stopped_at or now - now % 10
+
+    def install_kubernetes(self, version):
+        """Install the packages on a fresh host."""
+        self.packages = {each: FakePackage(version) for each in KUBERNETES}
+        self.running = self.settings = version
+        self.files[LIST] = _source_list(version)
+
+    def wipe(self):
+        """Leave the host with its packages, but without anything of a node."""
+        self.units.stop("kubelet")
+        self.manifests, self.components, self.files = {}, {}, {LIST: self.files[LIST]}
+        self.etcd.live, self.etcd.aside = None, {}
+        self.joining.clean = True
+        self.joining.progress.clear()
+        self.rebuild.progress.clear()
+        self.pki.load()
+
+    # ---- components -------------------------------------------------------------------------------------------------
+
+    @staticmethod
+    def static_pods_of(version):
+        return {each: static_of(each, version) for each in STATIC}
+
+    def manifest(self, name, version=None):
+        """Return the text of a static pod's manifest."""
+        version = version or self.manifests[name]
+        tag = version if name == "etcd" else f"v{version}"
+        flags = {
+            "kube-apiserver": (f"--advertise-address={self.address}", *self.server_flags),
+            "kube-controller-manager": (f"--cluster-name={self.site.cluster_name}",),
+            "etcd": (f"--data-dir={self.data_dir}",),
+        }.get(name, ())
+        flags += (f"--emulated-version={self.emulates[name]}",) if self.emulates.get(name) else ()
+        command = "".join(f"    - {word}\n" for word in (name, *flags))
+        return f"kind: Pod\nspec:\n  containers:\n  - command:\n{command}    image: registry.k8s.io/{name}:{tag}"
+
+    def start_component(self, name):
+        """Start the process of a service, or of a static pod if the kubelet runs. It may exit again at once."""
+        startable = {**self.manifests, **self.units.binaries} if self.units.runs("kubelet") else self.units.binaries
+        if name in self.components or name not in startable:
+            return
+        if (name == "kube-apiserver" and self.crash_log) or (name == "etcd" and not self.etcd.starts()):
+            return
+        self.components[name] = startable[name]
+        if delay_s := self.start_delay_s.get(name):
+            self.gone((name,), 0.0, delay_s)
+
+    def stop_component(self, name):
+        if self.components.pop(name, None) and name == "etcd":
+            self.etcd.stops()
+
+    def serves(self):
+        """Whether its API server answers clients."""
+        return self.up("kube-apiserver") and self.pki.is_trusted() and self.site.etcd_serves()
 
     def gone(self, names, after_s, for_s):
         """Stop these static pods for a while."""
@@ -257,6 +355,8 @@ class FakeMachine:
 
     def led_at(self, name):
         """When a leading component on this host last renewed its Lease."""
+        if name not in self.components:
+            return 0.0
         now = self.site.wall()
         spans = [(at, max(end, at + LEADS_FOR_S)) for names, at, end in self._gone if name in names]
         return min((at for at, end in spans if at <= now < end), default=now)
@@ -271,11 +371,18 @@ class FakeMachine:
         self.site.change_node(self.name, ready=False, ready_reason="NodeStatusUnknown")
 
     def power_on(self):
-        """Start the static pods and the installed kubelet."""
-        self.on, self.boots, self.needs_reboot = True, self.boots + 1, False
-        self.components = dict(self.manifests)
+        """Start the units that nothing holds, and with the kubelet its static pods."""
+        units = self.units
+        self.on, self.boots, self.needs_reboot, self.power.powers_off = True, self.boots + 1, False, False
+        self.pki.load()
+        self.components = {name: version for name, version in units.binaries.items() if name not in units.holds}
         self.gone(STATIC, 0.0, RESTARTS_FOR_S)
-        self._start_kubelet()
+        if "kubelet" in units.holds or units.swap:
+            units.kubelet_stopped_at = units.kubelet_stopped_at or self.off_at
+        else:
+            units.kubelet_stopped_at = None
+            self.components |= self.manifests
+            self.start_kubelet()
 
     def reboot(self):
         """Reboot in a second, including any etcd member. A repeated request causes only one reboot."""
@@ -292,14 +399,14 @@ class FakeMachine:
 
         self.site.after(1.0, go)
 
-    def _start_kubelet(self):
+    def start_kubelet(self):
         self.running, self.replaced = self.packages["kubelet"].version, False
         self.site.change_node(self.name, ready=False, ready_reason="KubeletNotReady")
         self.site.after(1.5, self._tell)
         self.site.rules.look()
 
     def _tell(self):
-        if self.on:
+        if self.on and self.name in self.site.nodes:
             version = f"v{self.running}{self.suffix}"
             boot = f"boot-{self.boots}"
             self.site.change_node(
@@ -311,7 +418,7 @@ class FakeMachine:
         if other and self.plane:
             self.site.rules.etcd_stops(self)
             self.gone(STATIC, RESTARTS_AFTER_S, RESTARTS_FOR_S)
-        self._start_kubelet()
+        self.start_kubelet()
 
     # ---- commands ---------------------------------------------------------------------------------------------------
 
@@ -338,10 +445,12 @@ class FakeMachine:
         self.site.after(timeout_s, late)
         stage()
 
-    def _program(self, argv, errand):  # noqa: C901, PLR0911  one case for each command
+    def _program(self, argv, errand):  # noqa: C901, PLR0911, PLR0912  one case for each command
         if tuple(argv) in self.taught:
             return self.taught[tuple(argv)](errand)
         argv = unchained(argv)
+        if argv[0] == "sh" and argv[2] in self._part_jobs:
+            return self._part_jobs[argv[2]](job=errand, **named(argv))
         if argv[2:3] == [WITH_DETOUR]:
             self.detours += 1
             return self._program(argv[4:], errand)
@@ -366,7 +475,10 @@ class FakeMachine:
                 return restore_static_pods(self, plan, copies)
             case ["sh", "-c", script, "sh", *wanted] if script == FETCH:
                 return self.system.fetch(wanted)
-            case ["sh", "-c", script, "sh", _held, _auto, _used, *wanted] if script == INSTALL_UPDATES:
+            case ["sh", "-c", script, "sh", _held, _auto, _used, *wanted] if script in (
+                INSTALL_UPDATES,
+                FETCH_AND_INSTALL,
+            ):
                 return self.system.install(self, wanted)
         raise AssertionError(f"this host does not know how to run {argv}")
 
@@ -526,10 +638,21 @@ class FakeMachine:
 
     # ---- short commands ---------------------------------------------------------------------------------------------
 
-    def carry_out(self, argv):  # noqa: C901, PLR0912  one case for each command
+    def handler_of(self, argv):
+        """Return the function of a part that carries out a command, or None."""
+        return self._part_commands.get(argv[2] if argv[0] == "sh" else tuple(argv))
+
+    def carry_out(self, argv, stdin=b""):
         """Run a command that exits immediately. Return rc, stdout and stderr."""
-        if (result := self.etcd.carry_out(list(argv))) is not None:
-            return result
+        handler = self.handler_of(argv)
+        if handler is None:
+            return self._carry_out(argv)
+        try:
+            return 0, handler(stdin=stdin, **(named(argv) if argv[0] == "sh" else {})) or b"", b""
+        except ScriptFailed as error:
+            return 1, b"", f"{error}\n".encode()
+
+    def _carry_out(self, argv):  # noqa: C901, PLR0912  one case for each command
         match list(argv):
             case ["sh", "-c", script, "sh", path, _, needed, _] if script == _SAVE:
                 return self._save(path, int(needed))
@@ -552,6 +675,7 @@ class FakeMachine:
             case ["apt-mark", "hold", *names]:
                 self._hold(names)
             case ["rm", "-f" | "-rf", "--", path]:
+                self.site.diary.append(f"remove {path}")
                 self.files = {name: text for name, text in self.files.items() if not f"{name}/".startswith(f"{path}/")}
             case ["sh", "-c", script, "sh", path] if script == CLEAR:
                 self.files = {name: text for name, text in self.files.items() if not name.startswith(f"{path}/")}
@@ -597,8 +721,9 @@ class FakeMachine:
         header = {"cluster_id": 1, "member_id": 1, "revision": snapshot.revision, "raft_term": 2}
         versions = {"version": "3.6.8", "dbSize": 1, "leader": 1, "raftIndex": 1, "raftAppliedIndex": 1}
         status = [{"Endpoint": "unix://1:1", "Status": {"header": header, **versions}}]
+        etcd = self.components.get("etcd", static_of("etcd", self.running))
         reported = {
-            "version": f"etcd Version: {self.components['etcd'].partition('-')[0]}",
+            "version": f"etcd Version: {etcd.partition('-')[0]}",
             "began": "100.0",
             "restored": "100.5",
             "started": "101.5",
@@ -611,4 +736,5 @@ class FakeMachine:
     def _collect(self):
         if self.faults.get("collect") == "refuses":
             return 2, b"", b"tar: /etc/kubernetes: Cannot open: Input/output error\n"
-        return 0, recovery_of(self.name, self.faults.get("collect", "")), b""
+        ca = self.files.get(f"{PKI}/ca.crt", b"").decode()
+        return 0, recovery_of(self.name, self.faults.get("collect", ""), ca), b""

@@ -1,4 +1,4 @@
-"""What an upgrade must never do. The rules are checked after each change to an in-memory cluster."""
+"""What no command may ever do to the simulated cluster. The rules are checked with each change."""
 
 from orchestrator.maintenance.etcd.members import quorum
 from tests.fakes.site_machines import minor_of
@@ -29,13 +29,14 @@ class Rules:
 
     def look(self):
         """Skew of API servers and kubelets, and how many workers are out of service."""
-        minors = [_minor(m.server) for m in self._site.planes()]
-        self._demand(max(minors) - min(minors) <= 1, f"API servers are too far apart: {minors}")
+        servers = [m for m in self._site.planes() if m.server]
+        minors = [_minor(m.server) for m in servers]
+        self._demand(not minors or max(minors) - min(minors) <= 1, f"API servers are too far apart: {minors}")
         for machine in self._site.machines.values():
-            oldest = machine.behaves if machine.asks_itself else min(m.behaves for m in self._site.planes())
-            newer = _minor(machine.running) > _minor(oldest)
-            self._demand(not newer, f"the kubelet of {machine.name} is newer than its API server: {oldest}")
-        emulated = [m.behaves for m in self._site.planes() if _minor(m.behaves) < _minor(m.server)]
+            used = [machine] if machine.asks_itself and machine.server else servers
+            older = [m.behaves for m in used if _minor(m.behaves) < _minor(machine.running)]
+            self._demand(not older, f"the kubelet of {machine.name} is newer than its API server: {older}")
+        emulated = [m.behaves for m in servers if _minor(m.behaves) < _minor(m.server)]
         early = any(_minor(self._site.addons) > _minor(version) for version in emulated)
         self._demand(not early, f"kube-proxy is newer than emulated versions: {emulated}")
         nodes = self._site.nodes
@@ -66,10 +67,10 @@ class Rules:
         self._demand(not others, f"kubeadm on {machine.name} while it runs on {others}")
 
     def etcd_stops(self, machine):
-        """An etcd member may be stopped only if the other members, if any, keep quorum."""
+        """An etcd member may be stopped only if the others keep quorum. With one or two members, they never can."""
         planes = self._site.planes()
         living = [m.name for m in planes if m is not machine and m.up("etcd")]
-        enough = len(planes) == 1 or len(living) >= quorum(len(planes))
+        enough = len(planes) <= 2 or len(living) >= quorum(len(planes))
         self._demand(enough, f"etcd of {machine.name} stops, and only {living} live")
 
     def etcd_stops_for_a_restore(self, machine):
@@ -79,8 +80,24 @@ class Rules:
 
     def etcd_starts(self, machine):
         """A member never starts while another host has different data: they would be two clusters."""
-        tokens = {m.name: m.etcd.live.token for m in self._site.planes()}
+        tokens = {m.name: m.etcd.live.token for m in self._site.planes() if m.etcd.live}
         self._demand(len(set(tokens.values())) == 1, f"etcd of {machine.name} starts, and the data differs: {tokens}")
+
+    def member_leaves(self, machine):
+        """The remaining members keep quorum, and their leader. `machine` is None if the member was not running."""
+        self._demand(self._site.members.have_quorum(), "a member leaves etcd, and no quorum is left")
+        self._demand(machine is None or machine.name != self._site.leader, "the leader leaves etcd")
+
+    def resets(self, machine):
+        """A host is reset only after its pods and its etcd member have left."""
+        site = self._site
+        drained = site.nodes[machine.name].unschedulable and not site.evictable(machine.name)
+        self._demand(drained, f"{machine.name} is reset, and is not drained")
+        is_member = not site.external and machine.etcd.member_id in site.members
+        self._demand(not is_member, f"{machine.name} is reset, and its etcd member still counts")
+
+    def container_stops(self, machine):
+        self._demand(not machine.units.runs("kubelet"), f"the kubelet of {machine.name} would restart a container")
 
     def uncordons(self, node):
         """Another owner's cordon is never removed."""

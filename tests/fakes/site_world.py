@@ -9,8 +9,7 @@ from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.commands.etcd.backup import monitoring
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.engine import runner, runs
-from orchestrator.engine.actions import Actions, Tools
+from orchestrator.engine import runs
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.backups import command as backups
@@ -22,11 +21,10 @@ from orchestrator.maintenance.storage import records
 from orchestrator.maintenance.storage.records import Part, Record
 from orchestrator.operations import RunOutcome
 from tests.fakes.crash import Crash, Life
-from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSite
-from tests.fakes.site_machines import LIST, minor_of, snapshot_of
-from tests.fakes.time import FakeWorkers
+from tests.fakes.site_machines import snapshot_of
+from tests.fakes.site_outcome import shortcomings
 from tests.fakes.upgrade_plans import SETUP, upgrade
 from tests.fakes.world import FLAGS, World
 
@@ -59,19 +57,6 @@ class At(Life):
         raise Crash
 
 
-class SiteLeases(FakeLeases):
-    """The cluster's Lease, which is unavailable while the API is down."""
-
-    def __init__(self, site):
-        super().__init__(site.clock)
-        self._site = site
-
-    def _asked(self, what):
-        self._site.catch_up()
-        self.down = not self._site.serves()
-        super()._asked(what)
-
-
 class SiteWorld(World):
     """As `World`, on a `FakeSite` with applications.
 
@@ -87,24 +72,11 @@ class SiteWorld(World):
         (root / "runs").mkdir(parents=True)
         super().__init__(root / "runs")
         self.cluster = self.site = self.site_of(self.clock, root / "snapshots", **site)
-        self.leases = SiteLeases(self.site)
+        self.leases = self.site.leases
         self.site.add_applications()
-
-    @property
-    def actions(self):
-        """The actions of one process. Some of them keep state."""
-
-        def make_workers(size):
-            self.drain_workers.append(FakeWorkers(self.clock, self.cluster.next_at))
-            return self.drain_workers[-1]
-
-        return Actions(Tools(self.clock, make_workers))
 
     def machine(self, node):
         return self.site.machines[node]
-
-    def preview(self, plan):
-        return runner.preview(plan, self.cluster.reader(), self.actions)
 
     def targets(self, *, new=False):
         """Return the nodes as the command finds them; with `new`, as they were before the upgrade."""
@@ -219,33 +191,7 @@ class SiteWorld(World):
 
     def shortcomings(self, version, *, cordoned=()):
         """Return everything that is wrong some time after an upgrade to `version`; empty if all is well."""
-        self.cluster.pass_time(120)
-        found = list(self.site.rules.broken)
-        for name, machine in self.site.machines.items():
-            found += [f"{name}: {text}" for text in _shortcomings(machine, version)]
-            told = self.site.nodes[name].kubelet_version
-            found += [f"{name}: kubelet {told} in the API"] if told != f"v{version}" else []
-        out = {name for name, owner in self.site.cordons().items() if owner}
-        ready = {c.owner.name: sum(p.ready for p in self.site.controlled(c)) for c in self.site.controllers()}
-        wanted = {c.owner.name: c.replicas for c in self.site.controllers()}
-        found += [f"configured for {self.site.kubernetes}"] if self.site.kubernetes != version else []
-        found += [f"cordoned: {sorted(out)}"] if out != set(cordoned) else []
-        found += [f"{name} has {ready[name]} of {wanted[name]}" for name in wanted if ready[name] < wanted[name]]
-        return found + [f"budget {b.key}" for b in self.site.budgets.values() if b.healthy < b.needed]
-
-
-def _shortcomings(machine, version):
-    for name, package in machine.packages.items():
-        if (package.version, package.held, package.state) != (version, True, "ok installed"):
-            yield f"{name}: {package}"
-    if (machine.running, machine.replaced, machine.settings) != (version, False, version):
-        yield f"kubelet {machine.running}, replaced: {machine.replaced}, settings of {machine.settings}"
-    if f"/v{minor_of(version)}/".encode() not in machine.files[LIST]:
-        yield f"repository {machine.files[LIST]}"
-    if machine.plane and (machine.components != machine.manifests or machine.server != version):
-        yield f"runs {machine.components} of {machine.manifests}"
-    if machine.left or machine.unfinished:
-        yield f"left {machine.left}, unfinished: {machine.unfinished!r}"
+        return shortcomings(self.site, version, cordoned=cordoned)
 
 
 #: The URL of the cluster of a desk.

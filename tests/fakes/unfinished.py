@@ -33,4 +33,10 @@ def states_answer(*, stopped=False, replacing_ca=False, emulates="", files=(), m
 def states_of_machine(machine):
     """Return the answer of a `FakeMachine`."""
     emulates = next(filter(None, machine.emulates.values()), "")
-    return states_answer(emulates=emulates, files=machine.files, manifests=machine.manifests)
+    return states_answer(
+        replacing_ca=bool(machine.pki.describe_stage()),
+        emulates=emulates,
+        files=machine.files,
+        holds=sorted(set(machine.units.holds.values())),
+        manifests=machine.manifests,
+    )

@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from orchestrator import suggest
-from orchestrator.child_process import SHELL_LINES, ChildProcess, own_command
+from orchestrator.child_process import SHELL_LINES, own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine import runs
-from orchestrator.engine.actions import Converge, RunOnce, StepContext
+from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools
 from orchestrator.engine.plan import (
     Blocked,
     Decision,
@@ -71,7 +71,7 @@ class _Task(RunOnce):
         with program_output(quiet=self.tools.quiet) as output:
             # A rollout resumes a paused run by itself. And programs such as wget exit with 4 if they fail.
             may_pause = not (is_script and runs.rollout_member()[0])
-            check_exit(_wait(argv, env, run, output), what, run, may_pause=may_pause)
+            check_exit(_run_program(self.tools, argv, env, run, output), what, run, may_pause=may_pause)
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
         return "finished"
@@ -178,7 +178,8 @@ class UndoCommand(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         argv = own_command("undo", facts.open, "--yes", "--abandon")  # even if somebody has undone it by hand
-        code = _wait(argv, {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}, run, {"stdout": sys.stderr})
+        env = {**os.environ, ON_END: "", runs.PLAYBOOK_RUN: run.run}
+        code = _run_program(self.tools, argv, env, run, {"stdout": sys.stderr})
         check_exit(code, f"undoing {facts.open}", run)
 
 
@@ -212,10 +213,11 @@ def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True
         )
 
 
-def _wait(argv: Sequence[str], env: Mapping[str, str], run: StepContext, output: Mapping[str, Any]) -> int:
-    program: ChildProcess[Any]
+def _run_program(
+    tools: Tools, argv: Sequence[str], env: Mapping[str, str], run: StepContext, output: Mapping[str, Any]
+) -> int:
     passed_on = False
-    with ChildProcess(argv, env=env, **output) as program:
+    with tools.start_process(argv, env=env, **output) as program:
         try:
             while True:
                 try:

@@ -2,19 +2,14 @@
 
 import json
 import shlex
-import time
-from dataclasses import replace
-from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.cli.main import main
-from orchestrator.cluster.unfinished import facts
 from orchestrator.cluster.unfinished.check import IGNORE_VARIABLE, read_states, refuse_unfinished
-from orchestrator.cluster.unfinished.facts import STATES, UnfinishedState
+from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
-from orchestrator.commands.certificates.facts import ADMIN_CONF
+from orchestrator.commands.certificates.facts import STAGE_DIRECTORY
 from orchestrator.commands.cluster.order import STOPPED
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
@@ -22,25 +17,23 @@ from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import BadUsage, HostUnreachable, Refused
 from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes import scripts
-from tests.fakes.application import SiteApp, SiteApps
-from tests.fakes.kubeadm_pki import PkiApp, PkiCluster
-from tests.fakes.power import PowerApp, PowerCluster
 from tests.fakes.shellhost import ShellHost
+from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.site import FakeSite
 from tests.fakes.site_machines import snapshot_of
-from tests.fakes.site_world import SiteWorld
 from tests.fakes.time import FakeClock
 from tests.fakes.unfinished import MANIFESTS, states_answer
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
 RUN = "restore-20270114-0200-7f3a"
-#: State -> what a host shows, and how the first remedy begins.
-SHOWN = {
-    UnfinishedState.STOPPED: ({"stopped": True}, "orchestrator cluster start"),
-    UnfinishedState.RESTORING: ({"holds": [RUN]}, f"orchestrator resume {RUN}"),
-    UnfinishedState.STRAY_MANIFEST: ({"files": [f"{MANIFESTS}/etcd.yaml.bak"]}, f"mv {MANIFESTS}/etcd.yaml.bak"),
-    UnfinishedState.REPLACING_CA: ({"replacing_ca": True}, "orchestrator certificates replace-ca"),
-    UnfinishedState.PARTLY_STOPPED: ({}, "orchestrator cluster start"),
-    UnfinishedState.TRIAL: ({"emulates": "1.36"}, "orchestrator upgrade finish"),
+#: State -> how the first remedy begins.
+REMEDIES = {
+    UnfinishedState.STOPPED: "orchestrator cluster start",
+    UnfinishedState.RESTORING: f"orchestrator resume {RUN}",
+    UnfinishedState.STRAY_MANIFEST: f"mv {MANIFESTS}/etcd.yaml.bak",
+    UnfinishedState.REPLACING_CA: "orchestrator certificates replace-ca",
+    UnfinishedState.PARTLY_STOPPED: "orchestrator cluster start",
+    UnfinishedState.TRIAL: "orchestrator upgrade finish",
 }
 ARGUMENTS = {
     "upgrade rollback": ("cp-1",),
@@ -54,15 +47,14 @@ ARGUMENTS = {
 
 
 @pytest.fixture
-def cli(capsys):
-    def run(make_app, *words):
-        with pytest.raises(SystemExit) as end:
-            main(words, make_app=make_app)
-        out, err = capsys.readouterr()
-        remedies = [line.removeprefix("hint: ") for line in err.splitlines() if line.startswith("hint: ")]
-        return SimpleNamespace(code=end.value.code, out=out, err=err, remedies=remedies)
+def operator(tmp_path, monkeypatch):
+    site = kubeadm_cluster()
+    site.add_applications()
+    return Simulation(site, tmp_path, monkeypatch)
 
-    return run
+
+def first_hint(output):
+    return next(line.removeprefix("hint: ") for line in output.err.splitlines() if line.startswith("hint: "))
 
 
 def words_of(printed):
@@ -81,36 +73,29 @@ def refusal(reader, command, hosts=("cp-1",)):
 # ---- all pairs ------------------------------------------------------------------------------------------------------
 
 
-class InState:
-    """The reader of a healthy cluster in memory, except that its hosts and nodes show a state."""
+def enter(site, state):
+    """Leave on the cluster what a command leaves that has not finished."""
+    host = site.machines["cp-1"]
+    match state:
+        case UnfinishedState.STOPPED:
+            host.units.holds["kubelet"] = "cluster-stop"
+        case UnfinishedState.RESTORING:
+            host.units.holds["etcd"] = RUN
+        case UnfinishedState.STRAY_MANIFEST:
+            host.files[f"{MANIFESTS}/etcd.yaml.bak"] = b""
+        case UnfinishedState.REPLACING_CA:
+            host.files[f"{STAGE_DIRECTORY}/began-trust"] = b"2026-11-18T00:00:00Z"
+        case UnfinishedState.PARTLY_STOPPED:
+            for name in site.nodes:
+                site.change_node(name, taints=(STOPPED,))
+        case UnfinishedState.TRIAL:
+            host.emulates["kube-apiserver"] = "1.36"
 
-    def __init__(self, reader, state):
-        self._view, self._state = reader, state
 
-    def __getattr__(self, name):
-        return getattr(self._view, name)
-
-    def ask(self, node, query, *words, **more):
-        if query is STATES:
-            return states_answer(**SHOWN[self._state][0])
-        return self._view.ask(node, query, *words, **more)
-
-    def nodes(self):
-        if self._state is UnfinishedState.PARTLY_STOPPED:
-            return tuple(replace(node, ready=True, taints=(STOPPED,)) for node in self._view.nodes())
-        return self._view.nodes()
-
-
-def cluster_for(command, directory):
-    """Return the application class of the fake that knows this command."""
-    if command.startswith("certificates"):
-        return partial(PkiApp, PkiCluster(planes=1))
-    if command.startswith("cluster"):
-        return partial(PowerApp, PowerCluster(FakeClock(time.time())), None)
-    site = SiteWorld(directory / "world", workers=1).site
-    site.change_node("cp-1", container_runtime="containerd://2.1.4")
-    (directory / "snapshot.db").write_bytes(snapshot_of("cp-1", site.revision))
-    return partial(SiteApp, site)
+def reader_in(state):
+    site = FakeSite(FakeClock(), None)
+    enter(site, state)
+    return site.reader()
 
 
 #: The preflight of upgrades reports these as findings, from its own facts. The tests of upgrades have them.
@@ -125,26 +110,19 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("command", "state"), REFUSED)
-def test_dry_run_is_refused_with_the_command_that_resolves_the_state(cli, tmp_path, monkeypatch, command, state):
-    monkeypatch.chdir(tmp_path)
-    healthy = cluster_for(command, tmp_path)
+def test_dry_run_is_refused_with_the_command_that_resolves_the_state(operator, command, state):
+    (operator.home / "snapshot.db").write_bytes(snapshot_of("cp-1", operator.site.revision))
+    enter(operator.site, state)
 
-    def make_app(*args, **kwargs):
-        app = healthy(*args, **kwargs)
-        app.read_only = app.writer = InState(app.read_only, state)
-        return app
+    refused = operator.run(*command.split(), *ARGUMENTS.get(command, ()), "--dry-run", code=Refused.exit_code)
 
-    refused = cli(make_app, *command.split(), *ARGUMENTS.get(command, ()), "--dry-run")
-
-    assert refused.code == Refused.exit_code, refused.err
-    assert refused.remedies[0].startswith(SHOWN[state][1])
+    assert first_hint(refused).startswith(REMEDIES[state])
 
 
 @pytest.mark.parametrize("command", REFUSED_IN)
 def test_command_passes_the_check_in_all_other_states(command):
-    cluster = PowerCluster(FakeClock())
     for state in set(UnfinishedState) - REFUSED_IN[command]:
-        reader = InState(SimpleNamespace(nodes=cluster.nodes.values), state)
+        reader = reader_in(state)
 
         refuse_unfinished(reader, command, ["cp-1"], reader.nodes())
 
@@ -152,7 +130,7 @@ def test_command_passes_the_check_in_all_other_states(command):
 
 
 def test_state_can_be_ignored_in_an_emergency(monkeypatch):
-    reader = InState(None, UnfinishedState.TRIAL)
+    reader = reader_in(UnfinishedState.TRIAL)
 
     monkeypatch.setenv(IGNORE_VARIABLE, "stopped,trial")
     refuse_unfinished(reader, "certificates replace-ca", ["cp-1"])
@@ -178,67 +156,51 @@ def test_interrupted_undo_of_a_restore_is_the_run_to_resume():
     build.add("cp-1", TidyHost.Params(), 60.0)
     Journal.create(runs.directory(release), release, build.plan("release", "release"), meta={}).close()
 
-    assert refusal(InState(None, UnfinishedState.RESTORING), "etcd restore")[0] == f"orchestrator resume {release}"
+    assert refusal(reader_in(UnfinishedState.RESTORING), "etcd restore")[0] == f"orchestrator resume {release}"
 
 
 # ---- the printed commands -------------------------------------------------------------------------------------------
 
 
-def test_printed_start_resolves_a_stop(cli):
-    cluster = PowerCluster(FakeClock(time.time()))
-    make_app = partial(PowerApp, cluster, None)
-
-    assert cli(make_app, "cluster", "stop", "--yes", "--no-snapshot").code == 0
-    refused = cli(make_app, "reboot", "cp-1", "--dry-run")
-    assert refused.code == 12
-
-    assert cli(make_app, *words_of(refused.remedies[0]), "--yes").code == 0
-
-    assert not any(host.held for host in cluster.hosts.values())
-    assert facts.states_of_nodes(cluster.nodes.values()) == ()
+def states(operator):
+    reader = operator.site.reader()
+    return read_states(reader, list(operator.site.machines), reader.nodes())
 
 
-def test_printed_start_resolves_a_stop_that_only_tainted_the_nodes(cli):
-    cluster = PowerCluster(FakeClock(time.time()))
-    cluster.change_node("worker-1", taints=(STOPPED,))
-    make_app = partial(PowerApp, cluster, None)
+def test_printed_start_resolves_a_stop(operator):
+    operator.run("cluster stop --yes --no-snapshot")
+    refused = operator.run("reboot cp-1 --dry-run", code=12)
 
-    refused = cli(make_app, "reboot", "worker-1", "--dry-run")
+    operator.run(*words_of(first_hint(refused)), "--yes")
 
-    assert cli(make_app, *words_of(refused.remedies[0]), "--yes").code == 0
-    assert facts.states_of_nodes(cluster.nodes.values()) == ()
+    assert states(operator) == ()
 
 
-def test_printed_command_resolves_a_paused_ca_replacement(cli, kubeconfig):
-    cluster, apps = PkiCluster(planes=1), []
-    kubeconfig.write_bytes(cluster.hosts["cp-1"].files[ADMIN_CONF])
+def test_printed_start_resolves_a_stop_that_only_tainted_the_nodes(operator):
+    operator.site.change_node("node-1", taints=(STOPPED,))
+    refused = operator.run("reboot node-1 --dry-run", code=20)
 
-    def make_app(*args, **kwargs):
-        apps.append(PkiApp(cluster, *args, **kwargs))
-        return apps[-1]
+    operator.run(*words_of(first_hint(refused)), "--yes")
 
-    assert cli(make_app, "certificates", "replace-ca", "--keep-old", "--yes").code == 0
+    assert states(operator) == ()
 
-    assert cli(make_app, *words_of(refusal(apps[0].read_only, "upgrade apply")[0]), "--yes").code == 0
 
-    assert read_states(apps[-1].read_only, cluster.hosts) == ()
+def test_printed_command_resolves_a_paused_ca_replacement(operator):
+    operator.run("certificates replace-ca --keep-old --yes")
+
+    operator.run(*words_of(refusal(operator.site.reader(), "upgrade apply")[0]), "--yes")
+
+    assert states(operator) == ()
 
 
 @pytest.mark.parametrize("way", [0, 1], ids=["finish", "rollback"])
-def test_each_printed_command_resolves_a_trial(cli, tmp_path, way):
-    world = SiteWorld(tmp_path / "world", workers=1)
+def test_each_printed_command_resolves_a_trial(operator, way):
+    operator.run("upgrade apply --trial --yes")
+    operator.site.pass_time(60)
 
-    def carry_out(run, *words):
-        apps = SiteApps(world.site)
-        cli(apps, *words, "--owner", world.site.rules.owner)
-        world.start(apps[-1].plan, run=run)
-        world.site.pass_time(60)
+    operator.run(*words_of(refusal(operator.site.reader(), "node add")[way]), "--yes")
 
-    carry_out("run-1", "upgrade", "apply", "--trial")
-
-    carry_out("run-2", *words_of(refusal(world.site.reader(), "node add")[way]))
-
-    assert read_states(world.site.reader(), ["cp-1"]) == ()
+    assert states(operator) == ()
 
 
 # ---- the query, after the scripts that begin and end the states -----------------------------------------------------

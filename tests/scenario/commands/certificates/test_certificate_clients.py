@@ -1,31 +1,46 @@
 """What `replace-ca` does to pods and other clients, and what it reports about them."""
 
+from functools import partial
+
 import pytest
 
 from orchestrator.commands.certificates.facts import parse_certificates
-from tests.fakes.crash import Crash
-from tests.fakes.kubeadm_pki import KUBELET, PKI, Pair, PkiCluster
-from tests.scenario.commands.certificates.checks import REPLACE, assert_replaced, files_of, last_command
+from orchestrator.kube.model import PodStorage, StorageKind
+from tests.fakes.crash import Crash, Death, Life
+from tests.fakes.pki import KUBELET, PKI, Pair
+from tests.scenario.commands.certificates.checks import REPLACE, assert_replaced, files_of, last_command, with_web
 
-WEB, CACHE, NOTES, LEGACY = (f"shop/Deployment/{name}" for name in ("web", "cache", "notes", "legacy"))
-NETWORK = "kube-system/DaemonSet/cni"
-EMPTY_DIR, HOST_PATH = [{"name": "data", "emptyDir": {}}], [{"name": "data", "hostPath": {"path": "/mnt/notes"}}]
+WEB, CACHE, NOTES = (f"shop/Deployment/{name}" for name in ("web", "cache", "notes"))
+LEGACY, NETWORK = "strict/Deployment/legacy", "kube-system/DaemonSet/cni"
+EMPTY_DIR, HOST_PATH = {"empty_dir": True}, {"storage": (PodStorage(StorageKind.HOST_PATH, "/mnt/notes"),)}
+
+
+def add_workload(cluster, workload, *, on_delete=False, webhook=False, **pod):
+    namespace, kind, name = workload.split("/")
+    add = cluster.add_deployment if kind == "Deployment" else partial(cluster.add_controller, kind)
+    add(namespace, name, 1, on=("node-1",), **pod).on_delete = on_delete
+    if webhook:
+        cluster.add_service(namespace, name=name, app=name)
+        cluster.webhook_services.add((namespace, name))
+    cluster.pass_time(5)
+
+
+def restart_by_hand(cluster, workload):
+    cluster.restart_workload(*workload.split("/"))
+    cluster.rollouts.remove(workload)
 
 
 def with_workloads_at_risk(**settings):
-    cluster = PkiCluster(1, **settings)
-    cluster.add_workload(CACHE, volumes=EMPTY_DIR)
-    cluster.add_workload(NOTES, volumes=HOST_PATH)
-    cluster.add_workload(LEGACY, refusal='pods "legacy" is forbidden: violates PodSecurity "restricted:latest"')
-    cluster.add_workload(NETWORK, volumes=HOST_PATH)
-    cluster.clock.sleep(5)
+    cluster = with_web(1, **settings)
+    for workload, traits in {CACHE: EMPTY_DIR, NOTES: HOST_PATH, LEGACY: {}, NETWORK: HOST_PATH}.items():
+        add_workload(cluster, workload, **traits)
+    cluster.refuse_pods("strict", 'pods "legacy" is forbidden: violates PodSecurity "restricted:latest"')
     return cluster
 
 
 def with_network_at_risk(**settings):
-    cluster = PkiCluster(**settings)
-    cluster.add_workload(NETWORK, volumes=EMPTY_DIR)
-    cluster.clock.sleep(5)
+    cluster = with_web(**settings)
+    add_workload(cluster, NETWORK, **EMPTY_DIR)
     return cluster
 
 
@@ -63,11 +78,9 @@ def test_workloads_are_also_spared_after_the_ca_has_expired(operate):
 def test_a_resumed_run_spares_and_lists_the_same_workloads_and_a_later_one(operate):
     cluster = with_workloads_at_risk()
     run = operate(cluster)
-    cluster.kill_after(1)
     with pytest.raises(Crash):
-        run(*REPLACE)
-    cluster.add_workload("shop/Deployment/late", volumes=EMPTY_DIR)
-    cluster.clock.sleep(5)
+        run(*REPLACE, life=Life(Death("effect", 1, "after")))
+    add_workload(cluster, "shop/Deployment/late", **EMPTY_DIR)
 
     result = run("resume", "last").out
 
@@ -79,19 +92,16 @@ def test_a_resumed_run_spares_and_lists_the_same_workloads_and_a_later_one(opera
 @pytest.mark.parametrize(
     ("name", "traits", "listed"),
     [
-        (NETWORK, {"volumes": EMPTY_DIR}, NETWORK),
-        ("net/DaemonSet/cni", {"on_delete": True}, "net/cni-a"),
-        ("policy/Deployment/gate", {"volumes": EMPTY_DIR, "webhook": True}, "policy/Deployment/gate"),
-        ("csi/Deployment/controller", {"volumes": EMPTY_DIR}, "csi/Deployment/controller"),
+        (NETWORK, EMPTY_DIR, NETWORK),
+        ("net/DaemonSet/cni", {"on_delete": True}, "net/cni-1"),
+        ("policy/Deployment/gate", {**EMPTY_DIR, "webhook": True}, "policy/Deployment/gate"),
+        ("csi/Deployment/controller", EMPTY_DIR, "csi/Deployment/controller"),
     ],
 )
 def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(operate, name, traits, listed):
-    cluster, plugin = PkiCluster(1), "csi/DaemonSet/plugin"
-    cluster.add_workload(
-        plugin, volumes=[{"name": "registry", "hostPath": {"path": "/var/lib/kubelet/plugins_registry"}}]
-    )
-    cluster.add_workload(name, **traits)
-    cluster.clock.sleep(5)
+    cluster, plugin = with_web(1), "csi/DaemonSet/plugin"
+    add_workload(cluster, plugin, storage=(PodStorage(StorageKind.HOST_PATH, "/var/lib/kubelet/plugins_registry"),))
+    add_workload(cluster, name, **traits)
     run = operate(cluster)
 
     refusal = run(*REPLACE, code=20).err
@@ -110,9 +120,9 @@ def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_w
     run, before, words = operate(cluster), files_of(cluster), (*REPLACE, "--via", "cp-1")
 
     refusal = run(*words, code=20).err
-    stopped_at = (cluster.hosts["cp-1"].serves(), list(cluster.rollouts))
+    stopped_at = (cluster.machines["cp-1"].serves(), list(cluster.rollouts))
     if by_hand:
-        cluster.workloads[NETWORK].started = cluster.time()
+        restart_by_hand(cluster, NETWORK)
     run(*words, *([] if by_hand else ["--delete-emptydir-data"]))
 
     assert NETWORK in refusal
@@ -128,7 +138,7 @@ def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_ag
     paused = run(*last_command(first_remedy), "--yes").out
     run(*REPLACE, code=20)
 
-    cluster.workloads[NETWORK].started = cluster.time()
+    restart_by_hand(cluster, NETWORK)
     finished = run(*REPLACE)
 
     assert NETWORK in paused
@@ -138,13 +148,12 @@ def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_ag
 
 @pytest.mark.parametrize("resumed", [False, True])
 def test_the_command_that_keep_old_prints_removes_the_old_ca(operate, resumed):
-    cluster = PkiCluster()
+    cluster = with_web()
     run, before = operate(cluster), files_of(cluster)
     words = (*REPLACE, "--keep-old", "--no-restart-pods")
     if resumed:
-        cluster.kill_after(2)
         with pytest.raises(Crash):
-            run(*words)
+            run(*words, life=Life(Death("effect", 2, "after")))
         words = ("resume", "last")
 
     run(*last_command(run(*words).out), "--yes")
@@ -155,10 +164,10 @@ def test_the_command_that_keep_old_prints_removes_the_old_ca(operate, resumed):
 
 @pytest.mark.parametrize("flags", [(), ("--keep-old",)])
 def test_the_plan_names_copies_of_old_certificates_and_the_kubeconfigs_of_ci(operate, flags):
-    cluster = PkiCluster(1)
-    cluster.copies = {
-        "monitoring/Secret/etcd-client": cluster.hosts["cp-1"].files[f"{PKI}/etcd/server.crt"],
-        "ci/ConfigMap/cluster-ca": cluster.ca.pem,
+    cluster = with_web(1)
+    cluster.pki.copies = {
+        "monitoring/Secret/etcd-client": cluster.machines["cp-1"].files[f"{PKI}/etcd/server.crt"],
+        "ci/ConfigMap/cluster-ca": cluster.pki.ca.pem,
         "shop/Secret/tls": Pair("shop.example", Pair("company")).pem,
     }
     run = operate(cluster)
@@ -166,18 +175,18 @@ def test_the_plan_names_copies_of_old_certificates_and_the_kubeconfigs_of_ci(ope
     everything = run(*REPLACE, "--dry-run", *flags, code=3).err
     of_etcd = run(*REPLACE, "--dry-run", "--only", "etcd", *flags, code=3).err
 
-    assert [name for name in cluster.copies if name in everything] == list(cluster.copies)[:2]
-    assert [name for name in cluster.copies if name in of_etcd] == ["monitoring/Secret/etcd-client"]
+    assert [name for name in cluster.pki.copies if name in everything] == list(cluster.pki.copies)[:2]
+    assert [name for name in cluster.pki.copies if name in of_etcd] == ["monitoring/Secret/etcd-client"]
     assert ("User alice" in everything, "User alice" in of_etcd) == (True, False)
 
 
 def test_a_kubelet_with_server_tls_bootstrap_gets_a_serving_certificate_from_the_new_ca(operate):
-    cluster, path = PkiCluster(1), f"{KUBELET}/kubelet-server-current.pem"
-    serving = Pair("system:node:node-1", cluster.ca, server=True)
-    cluster.hosts["node-1"].files[path] = serving.pem + serving.key
+    cluster, path = with_web(1), f"{KUBELET}/kubelet-server-current.pem"
+    serving = Pair("system:node:node-1", cluster.pki.ca, server=True)
+    cluster.machines["node-1"].files[path] = serving.pem + serving.key
 
     operate(cluster)(*REPLACE)
 
-    [new], [old] = cluster.hosts["node-1"].certificates(path), parse_certificates(serving.pem.decode())
-    assert new.is_issued_by(cluster.hosts["cp-1"].certificates(f"{PKI}/ca.crt")[0])
+    [new], [old] = cluster.machines["node-1"].pki.certificates(path), parse_certificates(serving.pem.decode())
+    assert new.is_issued_by(cluster.machines["cp-1"].pki.certificates(f"{PKI}/ca.crt")[0])
     assert new.alternative_names == old.alternative_names

@@ -4,7 +4,9 @@ import json
 
 import pytest
 
-from tests.fakes.kubeadm_pki import CLIENT, KUBELET, MANIFESTS, PKI, PkiCluster
+from tests.fakes.cluster import HASH
+from tests.fakes.pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI
+from tests.fakes.site_etcd import ALARMS
 from tests.scenario.commands.certificates.checks import (
     RENEW,
     REPLACE,
@@ -12,18 +14,27 @@ from tests.scenario.commands.certificates.checks import (
     days_left,
     files_of,
     last_command,
+    with_web,
 )
 
 SERVER = f"{PKI}/apiserver.crt"
 TOMORROW = (1, 366)
 
 
-def on(node, **state):
-    return lambda cluster: vars(cluster.hosts[node] if node else cluster).update(state)
+def without(node, *binaries):
+    return lambda cluster: cluster.machines[node].missing_binaries.update(binaries)
+
+
+def forbid_the_admin(cluster):
+    cluster.pki.admin_forbidden = True
+
+
+def raise_an_alarm(cluster):
+    cluster.alarms = [{"memberID": 1, "alarm": ALARMS["NOSPACE"]}]
 
 
 def with_stray_manifest(cluster):
-    files = cluster.hosts["cp-1"].files
+    files = cluster.machines["cp-1"].files
     files[f"{MANIFESTS}/kube-controller-manager.yaml.bak"] = files[f"{MANIFESTS}/kube-controller-manager.yaml"]
 
 
@@ -31,16 +42,19 @@ def with_stray_manifest(cluster):
 @pytest.mark.parametrize(
     ("fault", "named"),
     [
-        (on("cp-2", lacks=["flock"]), "cp-2: flock"),
-        (on("cp-2", lacks=["curl"], kubectl=""), "cp-2: kubectl or curl"),
-        (on("cp-1", kubectl=""), "kubectl"),
-        (on("", forbidden=True), "leases is forbidden"),
-        (on("", alarm=True), "orchestrator etcd disarm"),
-        (on("cp-1", stopped=True), "orchestrator cluster start"),
+        (without("cp-2", "flock"), "cp-2: flock"),
+        (without("cp-2", "curl", "kubectl"), "cp-2: kubectl or curl"),
+        (without("cp-1", "kubectl"), "kubectl"),
+        (forbid_the_admin, "leases is forbidden"),
+        (raise_an_alarm, "orchestrator etcd disarm"),
+        (
+            lambda cluster: cluster.machines["cp-1"].units.stop("kubelet", hold="cluster-stop"),
+            "orchestrator cluster start",
+        ),
     ],
 )
 def test_a_run_that_could_not_finish_does_not_begin(operate, words, fault, named):
-    cluster = PkiCluster()
+    cluster = with_web()
     fault(cluster)
 
     assert named in operate(cluster)(*words, code=20).err
@@ -51,20 +65,20 @@ def test_a_run_that_could_not_finish_does_not_begin(operate, words, fault, named
     ("fault", "named"),
     [
         (with_stray_manifest, "kube-controller-manager.yaml.bak"),
-        (on("", scheduler_stopped="2020-01-01T00:00:00.000000Z"), "kube-scheduler"),
+        (lambda cluster: cluster.machines["cp-1"].stop_component("kube-scheduler"), "kube-scheduler"),
     ],
 )
 def test_a_replacement_needs_controllers_that_work_and_restart(operate, fault, named):
-    cluster = PkiCluster(1)
+    cluster = with_web(1)
     fault(cluster)
 
     assert named in operate(cluster)(*REPLACE, code=20).err
     assert cluster.changes == []
 
 
-@pytest.mark.parametrize("fault", [on("cp-1", kubectl=""), on("", forbidden=True), on("", alarm=True)])
+@pytest.mark.parametrize("fault", [without("cp-1", "kubectl"), forbid_the_admin, raise_an_alarm])
 def test_the_printed_command_renews_despite_the_failed_check(operate, fault):
-    cluster = PkiCluster(1)
+    cluster = with_web(1)
     fault(cluster)
     run = operate(cluster)
 
@@ -74,8 +88,8 @@ def test_the_printed_command_renews_despite_the_failed_check(operate, fault):
 
 
 def test_an_alarm_does_not_block_the_renewal_of_expired_certificates(operate):
-    cluster = PkiCluster(1, days=(-400, -35))
-    cluster.alarm = True
+    cluster = with_web(1, days=(-400, -35))
+    raise_an_alarm(cluster)
 
     said = operate(cluster)(*RENEW, "--via", "cp-1").err
 
@@ -84,8 +98,8 @@ def test_an_alarm_does_not_block_the_renewal_of_expired_certificates(operate):
 
 
 def test_no_file_is_written_if_the_only_working_api_server_would_have_to_restart(operate):
-    cluster = PkiCluster()
-    del cluster.hosts["cp-2"].loaded[SERVER]
+    cluster = with_web()
+    cluster.machines["cp-2"].stop_component("kube-apiserver")
     run = operate(cluster)
 
     refusal = run(*RENEW, "cp-1", code=20).err
@@ -97,15 +111,15 @@ def test_no_file_is_written_if_the_only_working_api_server_would_have_to_restart
 
 
 def test_no_file_is_written_if_etcd_would_lose_its_quorum(operate):
-    cluster = PkiCluster(3)
-    cluster.dead_members = ("cp-4",)
+    cluster = with_web(3)
+    cluster.members.add("cp-4", "https://198.18.0.99:2380")
 
     assert "cp-4" in operate(cluster)(*RENEW, code=20).err
     assert cluster.changes == []
 
 
 def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(operate):
-    cluster = PkiCluster(1, days=TOMORROW)
+    cluster = with_web(1, days=TOMORROW)
     run = operate(cluster)
 
     table = run("certificates", "--via", "cp-1").out
@@ -121,9 +135,9 @@ def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(oper
 
 @pytest.mark.slow
 def test_a_ca_that_is_not_valid_yet_is_replaced_at_once(operate):
-    cluster = PkiCluster(days=TOMORROW, ca_days=(1, 3651))
+    cluster = with_web(days=TOMORROW, ca_days=(1, 3651))
     run, before = operate(cluster), files_of(cluster)
-    cluster.workloads["shop/Deployment/web"].started = "2099-01-01T00:00:00Z"
+    cluster.change_pod(f"shop/web-{HASH}-1", created=cluster.wall() + 30 * DAY_S)
 
     refusal = run(*RENEW, "--via", "cp-1", code=20).err
     run(*last_command(refusal), "--via", "cp-1", "--yes")

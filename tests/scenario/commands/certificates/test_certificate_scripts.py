@@ -1,4 +1,4 @@
-"""The scripts that read and replace certificates. `PkiHost` has to match them."""
+"""The scripts that read and replace certificates. `PkiOnHost` has to match them."""
 
 import stat
 from dataclasses import replace
@@ -9,8 +9,9 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.certificates import queries
 from orchestrator.commands.certificates.facts import parse_host_certificates
 from orchestrator.shell import script
-from tests.fakes.kubeadm_pki import CLIENT, KUBELET, PKI, Pair, PkiCluster, encoded
+from tests.fakes.pki import CLIENT, KUBELET, PKI, Pair, encoded
 from tests.fakes.shellhost import ShellHost
+from tests.scenario.commands.certificates.checks import with_web
 
 UNITS = """
 case $* in
@@ -39,14 +40,14 @@ def with_input(host, name, lines, *words):
 
 @pytest.mark.slow
 def test_the_script_matches_the_fake_and_prints_no_key(host):
-    fake = PkiCluster(1).hosts["cp-1"]
+    fake = with_web(1).machines["cp-1"]
     for path, content in fake.files.items():
         host.write(path, content)
     with_unit(host, "kubelet", "--kubeconfig=/etc/kubernetes/kubelet.conf")
 
     answer = described(host)
 
-    real, faked = (parse_host_certificates("cp-1", text) for text in (answer, fake.describe()))
+    real, faked = (parse_host_certificates("cp-1", text) for text in (answer, fake.pki.describe()))
     assert set(real.files) == set(faked.files)
     assert replace(real, files=(), clock=0) == replace(faked, files=(), clock=0)
     assert "PRIVATE" not in answer
@@ -116,14 +117,14 @@ def test_a_stage_is_created_once_and_removed(host):
 
 
 def test_a_linked_certificate_directory_is_reported_with_both_paths(host):
-    fake = PkiCluster(1, pki="/etc/kubernetes/ssl", link=PKI).hosts["cp-1"]
+    fake = with_web(1, directory="/etc/kubernetes/ssl", link=PKI).machines["cp-1"]
     for path, content in fake.files.items():
         host.write(path, content)
     host.path(PKI).symlink_to("ssl")
     host.environment["ORCHESTRATOR_HOST_PKI"] = "/etc/kubernetes/ssl"
     with_unit(host, "kubelet", "--kubeconfig=/etc/kubernetes/kubelet.conf")
 
-    real, faked = (parse_host_certificates("cp-1", text) for text in (described(host), fake.describe()))
+    real, faked = (parse_host_certificates("cp-1", text) for text in (described(host), fake.pki.describe()))
 
     assert set(real.files) == set(faked.files)
     assert replace(real, files=(), clock=0) == replace(faked, files=(), clock=0)

@@ -1,42 +1,40 @@
-"""`cluster stop` and `cluster start` as command lines, on a cluster in memory."""
+"""`cluster stop` and `cluster start` as command lines, on the simulated cluster."""
 
 import json
 import re
 import socket
-import time
-from functools import partial
+from functools import cache, partial
 
 import pytest
 
-from orchestrator.cli.main import main
+from orchestrator.commands.cluster.facts import RECORD_FILE
 from orchestrator.commands.cluster.order import LEFT_OUT
 from orchestrator.kube.model import CordonRecord, PersistentVolume, PodStorage, StorageKind
 from orchestrator.kube.protocols import Denied
-from tests.fakes.certificates import Certificates
-from tests.fakes.crash import Crash, Life
-from tests.fakes.power import PowerApp, PowerCluster
+from tests.fakes.crash import Crash
+from tests.fakes.pki import DAY_S
 from tests.fakes.screens import stable
+from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.site_world import At
 from tests.fakes.terminal import ROWS, on_terminal
-from tests.fakes.time import FakeClock
 
 STOP, START = ("cluster", "stop", "--yes", "--no-snapshot"), ("cluster", "start", "--yes")
 RESUME, UNDO = ("resume", "last"), ("undo", "last", "--yes")
-DAY_S = 86400
 VOLUME = "kubernetes.io/csi/disks^one"
 REGISTRY = PodStorage(StorageKind.HOST_PATH, "/var/lib/kubelet/plugins_registry/")
 NOTES = PodStorage(StorageKind.HOST_PATH, "/mnt/notes")
 POD_SECURITY = 'violates PodSecurity "restricted:latest"'
 
 
-def shop(planes=1):
+def shop(planes=1, **certificates):
     """Web servers, a database of two, the driver of its volumes, DNS, and a pod without a controller."""
-    cluster = PowerCluster(FakeClock(time.time()), planes)
-    cluster.add_controller("ReplicaSet", "shop", "web", 2, on=("worker-1", "worker-2"))
+    cluster = kubeadm_cluster(planes, workers=2, **certificates)
+    cluster.add_controller("ReplicaSet", "shop", "web", 2, on=("node-1", "node-2"))
     cluster.add_budget("shop", "web", min_available=2, app="web")
-    cluster.add_controller("StatefulSet", "shop", "db", 2, on=("worker-1", "worker-2"), claims=("data",))
-    cluster.add_controller("DaemonSet", "disks", "driver", 1, on=("worker-1",), storage=(REGISTRY,))
-    cluster.add_controller("ReplicaSet", "kube-system", "dns", 1, on=("worker-2",))
-    cluster.add_pod("office", "notebook", "worker-1")
+    cluster.add_controller("StatefulSet", "shop", "db", 2, on=("node-1", "node-2"), claims=("data",))
+    cluster.add_controller("DaemonSet", "disks", "driver", 1, on=("node-1",), storage=(REGISTRY,))
+    cluster.add_controller("ReplicaSet", "kube-system", "dns", 1, on=("node-2",))
+    cluster.add_pod("office", "notebook", "node-1")
     cluster.volumes.append(PersistentVolume("pv-data", "shop/data", attached_as=VOLUME))
     return cluster
 
@@ -47,40 +45,48 @@ def cluster():
 
 
 @pytest.fixture
-def machine(tmp_path, monkeypatch):
-    """Switch to the machine with this name, which has its own runs and saved node list."""
-
-    def go_to(name):
-        monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / name))
-
-    go_to("laptop")
-    return go_to
+def operator(tmp_path, monkeypatch):
+    """Returns the one operator of a cluster."""
+    return cache(lambda cluster: Simulation(cluster, tmp_path, monkeypatch))
 
 
 @pytest.fixture
-def run(machine, capsys):
+def run(operator):
     """Run a command line on a cluster, and return all of its output."""
 
-    def called(cluster, *words, code=0, life=None):
-        capsys.readouterr()
-        with pytest.raises(SystemExit) as end:
-            main(list(words), make_app=partial(PowerApp, cluster, life))
-        out, err = capsys.readouterr()
-        assert end.value.code == code, out + err
-        return out if "json" in words else " ".join((err + out).split())
+    def called(cluster, *words, **how):
+        output = operator(cluster).run(*words, **how)
+        cluster.pass_time(60)
+        return output.out if "json" in words else " ".join((output.err + output.out).split())
 
     return called
+
+
+def power(cluster, *names, on):
+    for name in names or cluster.machines:
+        host = cluster.machines[name]
+        if on and not host.on:
+            host.power_on()
+        elif host.on and not on:
+            host.power_off()
 
 
 def state(cluster):
     """Everything that a stop and a start must leave unchanged."""
     pods = sorted((p.controller.name if p.controller else p.name, p.ready) for p in cluster.pods.values())
     nodes = [(n.unschedulable, n.cordon, n.taints) for n in cluster.nodes.values()]
-    return pods, nodes, [({*host.held}, {*host.halted}, host.record) for host in cluster.hosts.values()]
+    hosts = cluster.machines.values()
+    return pods, nodes, [({*h.units.holds}, {*h.power.halted}, {*h.components}, RECORD_FILE in h.files) for h in hosts]
+
+
+def held(cluster):
+    """Return the hosts on which a unit is kept stopped."""
+    return [host.name for host in cluster.machines.values() if host.units.holds]
 
 
 def is_stopped(cluster):
-    return not any(cluster.running(host) or set(host.units) - host.held for host in cluster.hosts.values())
+    hosts = cluster.machines.values()
+    return held(cluster) == list(cluster.machines) and not any(h.components or h.power.containers() for h in hosts)
 
 
 def happened_in_order(cluster, *beginnings):
@@ -91,31 +97,24 @@ def happened_in_order(cluster, *beginnings):
 
 def killed_at(run, cluster, words, effect):
     """Kill a command right after its first change of this kind."""
-    life = Life(then={n: lambda n=n: _die(life, n, effect) for n in range(1, 99)})
     with pytest.raises(Crash):
-        run(cluster, *words, life=life)
-
-
-def _die(life, number, effect):
-    life.dead = life.effects[number - 1][0] == effect
+        run(cluster, *words, life=At((effect,)))
 
 
 # ---- screens --------------------------------------------------------------------------------------------------------
 
 
-def test_stop_confirmation(machine, cluster, screen):
-    session = on_terminal("cluster", "stop", "--no-snapshot", make_app=partial(PowerApp, cluster, None), typed="no\n")
+def test_stop_confirmation(operator, cluster, screen):
+    session = on_terminal("cluster", "stop", "--no-snapshot", make_app=operator(cluster).app(), typed="no\n")
 
     assert session.text == screen
     assert len(session.text.splitlines()) < ROWS
 
 
-def test_last_lines_of_a_stop_and_a_start(machine, cluster, capsys, screen):
-    for words in (STOP, START):
-        with pytest.raises(SystemExit):
-            main(list(words), make_app=partial(PowerApp, cluster, None))
+def test_last_lines_of_a_stop_and_a_start(operator, cluster, screen):
+    outputs = [operator(cluster).run(*words).out for words in (STOP, START)]
 
-    assert stable(capsys.readouterr().out) == screen
+    assert stable("".join(outputs)) == screen
 
 
 # ---- the order ------------------------------------------------------------------------------------------------------
@@ -123,14 +122,14 @@ def test_last_lines_of_a_stop_and_a_start(machine, cluster, capsys, screen):
 
 def test_applications_stop_before_their_storage_then_workers_control_plane_nodes_etcd_and_hosts(run):
     cluster = shop(planes=3)
-    cluster.hosts["worker-1"].mounts = ["/var/lib/kubelet/pods/1/volumes/kubernetes.io~csi/one/mount"]
+    cluster.machines["node-1"].power.mounts = ["/var/lib/kubelet/pods/1/volumes/kubernetes.io~csi/one/mount"]
 
     said = run(cluster, *STOP, "--poweroff")
 
     assert happened_in_order(
         cluster, "record cp", "end shop/web", "end shop/db-1", "end shop/db-0", "end kubelet", "end office/notebook",
         "unmount", "end disks/driver", "end kube-system/dns", "end kube-system/kube-apiserver", "end kube-system/etcd",
-        "poweroff worker", "poweroff cp",
+        "poweroff node", "poweroff cp",
     )  # fmt: skip
     assert is_stopped(cluster)
     assert "power off" in said
@@ -144,7 +143,7 @@ def test_the_start_reverses_the_order_and_keeps_existing_cordons(run):
 
     result = json.loads(run(cluster, *START, "-o", "json"))
 
-    order = "start kubelet cp", "start kubelet worker", "start shop/db-0", "start shop/db-1", "start shop/web", "forget"
+    order = "start kubelet cp", "start kubelet node", "start shop/db-0", "start shop/db-1", "start shop/web", "remove"
     assert happened_in_order(cluster, *order)
     assert state(cluster) == before
     assert [(each["name"], each["stage"], each["readyBefore"], each["ready"]) for each in result["applications"]] == [
@@ -157,7 +156,7 @@ def test_the_start_reverses_the_order_and_keeps_existing_cordons(run):
 
 
 def test_etcd_and_api_servers_that_are_services_stop_last_and_start_first(run, cluster):
-    cluster.hosts["cp-1"].static_pods, cluster.hosts["cp-1"].units = (), ("etcd", "kube-apiserver", "kubelet")
+    cluster.machines["cp-1"].units.replace_static_pods("etcd", "kube-apiserver")
 
     run(cluster, *STOP)
     run(cluster, *START)
@@ -168,24 +167,24 @@ def test_etcd_and_api_servers_that_are_services_stop_last_and_start_first(run, c
         "end etcd",
         "start etcd",
         "start kube-apiserver",
-        "start kubelet worker",
+        "start kubelet node",
     )
     assert happened_in_order(cluster, *order)
 
 
 def test_the_storage_system_runs_until_the_nodes_have_given_up_the_volumes(run, cluster):
-    cluster.change_node("worker-1", attached_volumes=(VOLUME,))
+    cluster.change_node("node-1", attached_volumes=(VOLUME,))
 
     said = run(cluster, *STOP, code=30)
 
     assert VOLUME in said
-    assert "disks/driver-1" in cluster.running(cluster.hosts["worker-1"])
+    assert "disks/driver-1" in cluster.machines["node-1"].power.containers()
 
 
 def test_a_dry_run_shows_the_order_that_the_operator_has_corrected_and_changes_nothing(run, cluster):
     cluster.add_service("shop", name="hook", app="db")
     cluster.webhook_services.add(("shop", "hook"))
-    cluster.add_controller("ReplicaSet", "mail", "spool", 1, on=("worker-1",), empty_dir=True)
+    cluster.add_controller("ReplicaSet", "mail", "spool", 1, on=("node-1",), empty_dir=True)
 
     said = run(cluster, *STOP, "--dry-run", "--stage", "shop/web=stateful", code=3)
 
@@ -244,7 +243,7 @@ def test_pods_with_local_data_keep_their_node_through_a_stop_and_a_start(run, cl
         "scratch": {"storage": (PodStorage(StorageKind.EPHEMERAL, "scratch"),)},
     }
     for name, facts in volumes.items():
-        cluster.add_controller("ReplicaSet", "wiki", name, 1, on=("worker-1",), **facts)
+        cluster.add_controller("ReplicaSet", "wiki", name, 1, on=("node-1",), **facts)
     before = {pod.uid: pod.node for pod in cluster.pods.values() if pod.namespace == "wiki"}
 
     planned = run(cluster, *STOP, "--dry-run", code=3)
@@ -257,7 +256,7 @@ def test_pods_with_local_data_keep_their_node_through_a_stop_and_a_start(run, cl
 
 
 def test_pod_stays_if_its_replacement_would_not_be_admitted(run, cluster):
-    cluster.add_controller("ReplicaSet", "hard", "legacy", 1, on=("worker-1",))
+    cluster.add_controller("ReplicaSet", "hard", "legacy", 1, on=("node-1",))
     cluster.refuse_pods("hard", POD_SECURITY)
 
     stopped = run(cluster, *STOP, "-v")
@@ -269,7 +268,7 @@ def test_pod_stays_if_its_replacement_would_not_be_admitted(run, cluster):
 
 
 def test_stateful_set_stays_if_its_pods_may_need_each_other_to_become_ready(run, cluster):
-    cluster.add_controller("StatefulSet", "bus", "raft", 3, on=("worker-1", "worker-2"), readiness_probe=True)
+    cluster.add_controller("StatefulSet", "bus", "raft", 3, on=("node-1", "node-2"), readiness_probe=True)
 
     found = stays(run(cluster, *STOP, "-o", "json"))
 
@@ -297,7 +296,7 @@ def test_start_quotes_why_a_controller_cannot_create_its_pod(run, cluster):
 @pytest.mark.slow
 def test_start_quotes_an_api_server_that_crashes(run, cluster):
     run(cluster, *STOP)
-    cluster.hosts["cp-1"].api_server_log = "2026-12-26T17:00:00Z stderr F Error: unknown flag: --mistyped"
+    cluster.machines["cp-1"].crash_log = "2026-12-26T17:00:00Z stderr F Error: unknown flag: --mistyped"
 
     said = run(cluster, *START, "--timeout", "10s", code=30)
 
@@ -308,19 +307,19 @@ def test_start_quotes_an_api_server_that_crashes(run, cluster):
 # ---- hosts ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_colleague_starts_the_cluster_from_another_machine_while_its_hosts_boot(run, cluster, machine):
+def test_a_colleague_starts_the_cluster_from_another_machine_while_its_hosts_boot(run, cluster, operator):
     before = state(cluster)
     run(cluster, *STOP)
-    cluster.power(on=False)
-    machine("desk")
-    for after_s, name in ((20, "worker-2"), (40, "cp-1"), (60, "worker-1")):
-        cluster.after(after_s, partial(cluster.power, name, on=True))
+    power(cluster, on=False)
+    operator(cluster).use_machine("desk")
+    for after_s, name in ((20, "node-2"), (40, "cp-1"), (60, "node-1")):
+        cluster.after(after_s, partial(power, cluster, name, on=True))
 
     lost = run(cluster, *START, code=12)
     said = run(cluster, *START, "--via", "root@cp-1")
 
     assert "--via" in lost
-    assert "power on worker-1" in said
+    assert "power on node-1" in said
     assert state(cluster) == before
 
 
@@ -329,110 +328,109 @@ def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
     cluster = shop(planes=3)
     before = state(cluster)
     run(cluster, *STOP)
-    cluster.power("cp-1", "worker-1", on=False)
+    power(cluster, "cp-1", "node-1", on=False)
 
     refused = run(cluster, *START, code=11)
-    said = run(cluster, *START, "--skip-node", "cp-1,worker-1", "--stage-timeout", "1m")
+    said = run(cluster, *START, "--skip-node", "cp-1,node-1", "--stage-timeout", "1m")
     tainted = [node.name for node in cluster.nodes.values() if LEFT_OUT in node.taints]
     placed = {pod.node for pod in cluster.pods.values() if pod.namespace == "shop"}
-    cluster.power(on=True)
+    power(cluster, on=True)
     run(cluster, *START)
 
-    assert "--skip-node cp-1 --skip-node worker-1" in refused
+    assert "--skip-node cp-1 --skip-node node-1" in refused
     assert "office/notebook, disks/driver" in said
     assert said.endswith("orchestrator cluster start --stage-timeout 1m")
-    assert tainted == ["cp-1", "worker-1"]
-    assert placed == {"worker-2"}
+    assert tainted == ["cp-1", "node-1"]
+    assert placed == {"node-2"}
     assert state(cluster) == before
 
 
 def test_start_does_not_wait_for_pods_that_can_only_run_on_a_host_that_is_left_out(run, cluster):
-    on_worker = {"kubernetes.io/hostname": "worker-1"}
-    cluster.add_controller("ReplicaSet", "lab", "gpu", 1, on=("worker-1",), node_selector=on_worker)
-    cluster.add_controller("ReplicaSet", "wiki", "notes", 1, on=("worker-1",), storage=(NOTES,))
+    on_worker = {"kubernetes.io/hostname": "node-1"}
+    cluster.add_controller("ReplicaSet", "lab", "gpu", 1, on=("node-1",), node_selector=on_worker)
+    cluster.add_controller("ReplicaSet", "wiki", "notes", 1, on=("node-1",), storage=(NOTES,))
     run(cluster, *STOP)
-    cluster.power("worker-1", on=False)
+    power(cluster, "node-1", on=False)
 
-    said = run(cluster, *START, "--skip-node", "worker-1")
+    said = run(cluster, *START, "--skip-node", "node-1")
 
     assert "lab/gpu clients 1 0" in said
-    assert re.search(r"warning: wiki/notes [^.]* worker-1", said)
+    assert re.search(r"warning: wiki/notes [^.]* node-1", said)
 
 
 @pytest.mark.slow
 def test_start_without_a_quorum_releases_the_kubelets_so_that_a_restore_can_run(run):
     cluster = shop(planes=3)
     run(cluster, *STOP)
-    cluster.power("cp-1", "cp-2", on=False)
+    power(cluster, "cp-1", "cp-2", on=False)
 
     said = run(cluster, *START, "--skip-node", "cp-1", "--skip-node", "cp-2", code=20)
 
     assert "orchestrator etcd restore last --skip-node cp-1 --skip-node cp-2" in said
     assert "orchestrator cluster start --skip-node cp-1 --skip-node cp-2" in said
-    assert [host.name for host in cluster.hosts.values() if host.held] == ["cp-1", "cp-2"]
-    assert cluster.hosts["cp-3"].record
+    assert held(cluster) == ["cp-1", "cp-2"]
+    assert RECORD_FILE in cluster.machines["cp-3"].files
 
 
 def test_a_host_that_is_down_blocks_the_stop_until_it_is_skipped(run, cluster):
-    cluster.power("worker-2", on=False)
+    power(cluster, "node-2", on=False)
 
     refused = run(cluster, *STOP, code=11)
     untouched = cluster.diary == []
-    run(cluster, *STOP, "--skip-node", "worker-2")
+    run(cluster, *STOP, "--skip-node", "node-2")
 
-    assert "--skip-node worker-2" in refused
+    assert "--skip-node node-2" in refused
     assert untouched
     assert "shop/db-1" in cluster.pods
 
 
 def test_nothing_starts_on_a_host_whose_clock_was_reset(run, cluster):
     run(cluster, *STOP)
-    cluster.hosts["worker-1"].clock_s = -1000 * DAY_S
+    cluster.machines["node-1"].ahead_s = -1000 * DAY_S
 
     said = run(cluster, *START, "--timeout", "10s", code=11)
 
-    assert re.search("clock .* worker-1", said)
+    assert re.search("clock .* node-1", said)
     assert is_stopped(cluster)
 
 
 @pytest.mark.slow
 def test_the_stop_warns_about_swap_and_the_start_reports_the_failing_kubelet(run, cluster):
-    cluster.hosts["worker-2"].swap = "/swap.img"
+    cluster.machines["node-2"].units.swap = "/swap.img"
 
     warned = run(cluster, *STOP)
     failed = run(cluster, *START, "--timeout", "10s", code=30)
 
-    assert re.search("warning: worker-2: .*swap", warned)
-    assert re.search("worker-2: kubelet .*running with swap on", failed)
-    assert "orchestrator cluster start --skip-node worker-2" in failed
-    assert "shop/web clients 2 2" in run(cluster, *START, "--skip-node", "worker-2")
+    assert re.search("warning: node-2: .*swap", warned)
+    assert re.search("node-2: kubelet .*running with swap on", failed)
+    assert "orchestrator cluster start --skip-node node-2" in failed
+    assert "shop/web clients 2 2" in run(cluster, *START, "--skip-node", "node-2")
 
 
 @pytest.mark.slow
 def test_command_that_leaves_out_a_failing_node_keeps_the_hosts_that_were_left_out_before(run):
     cluster = shop(planes=3)
     run(cluster, *STOP)
-    cluster.power("cp-3", on=False)
-    cluster.hosts["worker-2"].swap = "/swap.img"
+    power(cluster, "cp-3", on=False)
+    cluster.machines["node-2"].units.swap = "/swap.img"
 
     failed = run(cluster, *START, "--skip-node", "cp-3", "--timeout", "10s", code=30)
 
-    assert "orchestrator cluster start --skip-node cp-3 --skip-node worker-2 --timeout 10s" in failed
+    assert "orchestrator cluster start --skip-node cp-3 --skip-node node-2 --timeout 10s" in failed
 
 
-def test_a_certificate_that_expires_during_the_stop_is_reported_by_both_commands(run, cluster, tmp_path):
-    certificate, _ = Certificates(tmp_path).issue("server", valid_s=5 * DAY_S)
-    cluster.hosts["cp-1"].certificate = certificate.read_text()
+def test_a_certificate_that_expires_during_the_stop_is_reported_by_both_commands(run):
+    cluster = shop(days=(-360, 5))
 
     warned = run(cluster, *STOP)
     cluster.clock.step_wall(9 * DAY_S)
     refused = run(cluster, *START, code=20)
-    held = [host.name for host in cluster.hosts.values() if host.held]
-    cluster.hosts["cp-1"].certificate = ""
+    still_held = held(cluster)
+    run(cluster, "certificates", "renew", "--yes")
 
     assert "/etc/kubernetes/pki/apiserver.crt on cp-1" in warned
     assert "orchestrator certificates renew" in refused.partition("error:")[2]
-    assert held == []
+    assert still_held == []
     assert "5 of 5" in run(cluster, *START)
 
 
@@ -443,7 +441,7 @@ def test_a_certificate_that_expires_during_the_stop_is_reported_by_both_commands
 def test_a_second_stop_powers_the_hosts_off_and_a_second_start_changes_nothing(run, cluster):
     run(cluster, *STOP)
     again = run(cluster, *STOP, "--poweroff")
-    cluster.power(on=True)
+    power(cluster, on=True)
     first = run(cluster, *START)
     cluster.diary.clear()
 
@@ -522,7 +520,7 @@ def test_the_record_is_not_used_if_only_this_machine_cannot_reach_the_api(run, c
     said = run(cluster, *STOP, code=12)
 
     assert "cp-1" in said
-    assert not cluster.hosts["worker-1"].held
+    assert not cluster.machines["node-1"].units.holds
 
 
 def test_a_start_cannot_be_undone(run, cluster):
@@ -540,7 +538,7 @@ def test_a_start_cannot_be_undone(run, cluster):
     [
         ((*STOP, "--stage", "shop"), "NAMESPACE=STAGE"),
         ((*STOP, "--stage", "shop/mysql=databases"), "shop/mysql"),
-        ((*STOP, "--skip-node", "worker-9"), "worker-9"),
+        ((*STOP, "--skip-node", "node-9"), "node-9"),
         ((*STOP, "--timeout", "10"), "--timeout"),
         ((*START, "--via", "a b"), "a b"),
     ],
@@ -562,7 +560,7 @@ def test_what_is_not_valid_is_refused_and_nothing_changes(run, cluster, words, t
     ],
 )
 def test_what_cannot_work_is_refused_and_nothing_changes(run, cluster, facts, words, told):
-    cluster.change_node("worker-1", **facts)
+    cluster.change_node("node-1", **facts)
 
     assert told in run(cluster, *words, code=20)
     assert cluster.diary == []
@@ -570,27 +568,27 @@ def test_what_cannot_work_is_refused_and_nothing_changes(run, cluster, facts, wo
 
 @pytest.mark.parametrize(("alarm", "remedy"), [(1, "orchestrator etcd disarm"), (2, "orchestrator etcd status")])
 def test_stop_is_refused_while_etcd_has_an_alarm(run, cluster, alarm, remedy):
-    cluster.alarms.append(alarm)
+    cluster.alarms.append({"memberID": 1, "alarm": alarm})
 
     assert remedy in run(cluster, *STOP, code=20)
     assert cluster.diary == []
 
 
 def test_poweroff_is_refused_only_for_containers_without_a_boot_of_their_own(run, cluster):
-    for host in cluster.hosts.values():
-        host.container, host.own_boot_id = True, host.name != "worker-2"
+    for host in cluster.machines.values():
+        host.power.container, host.power.own_boot_id = True, host.name != "node-2"
 
     refused = run(cluster, *STOP, "--poweroff", code=20)
     untouched = cluster.diary == []
     run(cluster, *STOP)
 
-    assert "containers: worker-2 " in refused
+    assert "containers: node-2 " in refused
     assert untouched
 
 
 def test_a_pod_does_not_stop_the_cluster_that_it_runs_in(run, cluster, monkeypatch):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "198.19.128.1")
-    cluster.add_pod("tools", socket.gethostname(), "worker-1")
+    cluster.add_pod("tools", socket.gethostname(), "node-1")
 
     assert f"tools/{socket.gethostname()}" in run(cluster, *STOP, code=20).partition("error:")[2]
 
@@ -606,17 +604,18 @@ def test_a_pod_that_may_not_be_deleted_stops_the_run_before_its_database_ends(ru
 
 def test_the_record_of_another_cluster_starts_nothing(run, cluster):
     run(cluster, *STOP)
-    cluster.hosts["cp-1"].record = cluster.hosts["cp-1"].record.replace("ca-of-prod", "ca-of-staging")
+    files = cluster.machines["cp-1"].files
+    files[RECORD_FILE] = files[RECORD_FILE].replace(cluster.ca_sha256.encode(), b"ca-of-staging")
 
     assert "different cluster" in run(cluster, *START, code=20)
     assert is_stopped(cluster)
 
 
-def test_the_old_flag_names_still_work(run, cluster, machine):
+def test_the_old_flag_names_still_work(run, cluster, operator):
     run(cluster, *STOP)
-    cluster.power("worker-1", on=False)
-    machine("desk")
+    power(cluster, "node-1", on=False)
+    operator(cluster).use_machine("desk")
 
-    run(cluster, *START, "--node", "cp-1", "--without", "worker-1")
+    run(cluster, *START, "--node", "cp-1", "--without", "node-1")
 
     assert cluster.serves()

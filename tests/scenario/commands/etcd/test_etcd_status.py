@@ -275,8 +275,7 @@ def test_host_of_a_different_cluster_is_refused(three, known):
 def test_while_the_api_answers_it_reports_where_a_host_is(three):
     three.site.machines["cp-1"].components["kube-apiserver"] = "1.36.3"
 
-    nothing_of_it = ("", "")  # nodes of this cluster report no address
-    assert reached(three, "cp-2", hold(three, "cp-2")) == nothing_of_it
+    assert reached(three, "cp-2", hold(three, "cp-2")) == ("198.18.0.12", "")
     assert three.said == []
 
 

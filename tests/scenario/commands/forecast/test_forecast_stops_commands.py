@@ -3,12 +3,12 @@
 from types import SimpleNamespace
 
 import pytest
+from tests.fakes.removing import Shrinking
 
 from orchestrator.cli.main import main
 from orchestrator.kube.model import PersistentVolume, Taint
 from orchestrator.kube.selectors import Selector
 from tests.fakes.application import SiteApp
-from tests.fakes.removing import Shrinking
 from tests.fakes.time import FakeClock
 
 

@@ -1,11 +1,10 @@
 """`undo` is only offered if it undoes something, and never costs a run that it cannot undo."""
 
 import shlex
-from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.cli.main import explain, main
+from orchestrator.cli.main import explain
 from orchestrator.commands.etcd.replace_member import steps as members
 from orchestrator.commands.upgrade.rollback.steps import RestoreKubeadmSettings
 from orchestrator.engine import runs
@@ -16,35 +15,26 @@ from orchestrator.kube.model import CordonRecord
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.maintenance.rolling.steps import TidyHost
-from tests.fakes.power import PowerApp, PowerCluster
-from tests.fakes.time import FakeClock
+from tests.fakes.pki import SERVER
+from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 CORDON = Cordon.Params(owner="ann@laptop", reason="maintenance")
-RETURN = RestoreCordonState.Params(cordon="0/worker-1/node.cordon", owner="ann@laptop")
+RETURN = RestoreCordonState.Params(cordon="0/node-1/node.cordon", owner="ann@laptop")
 HOST_WORK = TidyHost.Params()
 
 
 @pytest.fixture
-def cli(tmp_path, monkeypatch, capsys):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    cluster = PowerCluster(FakeClock())
-
-    def run(*words):
-        with pytest.raises(SystemExit) as end:
-            main(words, make_app=lambda *args, **kwargs: PowerApp(cluster, None, *args, **kwargs))
-        return SimpleNamespace(code=end.value.code, out=capsys.readouterr().out)
-
-    run.cluster = cluster
-    return run
+def cli(tmp_path, monkeypatch):
+    return Simulation(kubeadm_cluster(), tmp_path, monkeypatch)
 
 
 def failed_run(kind, *steps, **meta):
     """Write the journal of a run on one node whose last step failed. Return the run, and its error as printed."""
     build, run = PlanBuilder(), f"{kind}-20270114-0200-7f3a"
-    build.wave([build.step("worker-1", params, 60.0) for params in steps])
+    build.wave([build.step("node-1", params, 60.0) for params in steps])
     plan, err = build.plan(kind, kind), GoalNotReached("late", remedy="fix the cause")
     *finished, last = plan.steps()
-    with Journal.create(runs.directory(run), run, plan, meta=meta, wall=lambda: 0.0) as journal:
+    with Journal.create(runs.directory(run), run, plan, meta={"server": SERVER, **meta}, wall=lambda: 0.0) as journal:
         for step in plan.steps():
             journal.started(step.id, {"unschedulable": False})
         for step in finished:
@@ -82,54 +72,54 @@ def test_undo_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, 
 
     kept = cli("undo", run)
 
-    assert (kept.code, runs.last().id, runs.last().open) == (0, run, True)
+    assert (runs.last().id, runs.last().open) == (run, True)
     [abandon] = [line.partition("orchestrator ")[2] for line in kept.out.splitlines() if "--abandon" in line]
-    assert cli(*abandon.split()).code == 0
+    cli(*abandon.split())
     assert read(runs.directory(run)).state == "released"
 
 
 def test_drain_whose_node_was_uncordoned_by_hand_is_undone(cli):
     run, _ = failed_run("drain", CORDON, HOST_WORK)
 
-    assert cli("undo", run).code == 0
+    cli("undo", run)
 
     assert read(runs.directory(run)).state == "released"
 
 
 @pytest.mark.parametrize("kind", ["upgrade", "certificates-renew"])
 def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
-    command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 0/worker-1/playbook.command"])
+    command, _ = failed_run(kind, HOST_WORK, playbook=["play-20270114-0200-7f3a", "p 0/node-1/playbook.command"])
     playbook, error = failed_run(
         "play", PlayCommand.Params(plan="p", name=kind, when="ok", variables={}, words=(kind,))
     )
 
     assert "orchestrator undo" not in error
-    assert cli("undo", playbook, "--yes").code == 20
+    cli("undo", playbook, "--yes", code=20)
     assert [run.open for run in runs.listing()] == [True, True]
 
-    assert cli("undo", command, "--abandon").code == 0
-    assert cli("undo", playbook, "--yes").code == 0
+    cli("undo", command, "--abandon")
+    cli("undo", playbook, "--yes")
     assert [run.open for run in runs.listing()] == [False, False]
 
 
 def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
-    member = {"data": "/var/lib/etcd", "member": "worker-1", "peers": (), "others": (), "old": ()}
+    member = {"data": "/var/lib/etcd", "member": "node-1", "peers": (), "others": (), "old": ()}
     steps = (
         members.StopMember.Params(names=("etcd",), **member),
         members.StartMember.Params(names=("etcd",), aside="", **member),
     )
     run, _ = failed_run("replace-member", *steps, members.PromoteLearner.Params(**member))
 
-    assert cli("undo", run, "--abandon").code == 20
+    cli("undo", run, "--abandon", code=20)
 
     assert runs.last().open
 
 
 def test_rollback_that_cannot_be_undone_is_abandoned_with_its_cordon(cli):
     run, error = failed_run("rollback", CORDON, RestoreKubeadmSettings.Params(version="v1.36.3"))
-    cli.cluster.change_node("worker-1", unschedulable=True, cordon=CordonRecord("ann@laptop", "back", run, 0.0))
+    cli.site.change_node("node-1", unschedulable=True, cordon=CordonRecord("ann@laptop", "back", run, 0.0))
     [offer] = [line.partition("orchestrator ")[2] for line in error.splitlines() if "--abandon" in line]
 
-    assert cli(*shlex.split(offer, comments=True)).code == 0
+    cli(*shlex.split(offer, comments=True))
 
-    assert not cli.cluster.nodes["worker-1"].unschedulable
+    assert not cli.site.nodes["node-1"].unschedulable

@@ -7,63 +7,26 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.cluster.facts import queries
-from orchestrator.cluster.facts.services import COMPONENTS, SERVICES
-from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
+from orchestrator.cluster.facts.services import COMPONENTS
 from tests.fakes.application import SiteApps
-from tests.fakes.services import section, service_answer
-from tests.fakes.site import FakeSite, FakeSiteView
+from tests.fakes.services import section
+from tests.fakes.site import FakeSite
+from tests.fakes.site_units import ELF
 from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
 
-#: The beginning of a binary for amd64.
-ELF = b"\x7fELF\x02\x01" + bytes(12) + b"\x3e\x00"
 
-
-class ServicesSite(FakeSite):
-    """Three control plane nodes and a worker. `services` has host and component -> version; kubeadm runs the others."""
-
-    def reader(self):
-        return ServicesView(self)
-
-
-class ServicesView(FakeSiteView):
-    def ask(self, node, query, *words, stdin=None):
-        if query.name == "staged":  # nothing is staged yet
-            return "".join(section("staged", word, text=f"/staged/{word}") for word in words)
-        return self._ask_about_services(node, query, *words)
-
-    def _ask_about_services(self, node, query, *words):
-        own = {name: version for (host, name), version in self._site.services.items() if host == node}
-        by_kubeadm = ("cp-1", "kube-apiserver") not in self._site.services
-        if query is SERVICES:
-            units = (
-                service_answer(name, version=version, flags=f"name={node}", next_flags=f"name={node}")
-                for name, version in own.items()
-            )
-            return "".join(units) + section("architecture", text="x86_64")
-        if query is PROGRAMS:
-            return "".join(section("program", word, text=f"path={word}") for word in words if word.startswith("/"))
-        if query is CHECK_FLAGS:
-            return self._site.rejected_flags.get((node, words[0]), "")
-        if query is queries.EXAMINE and not by_kubeadm:
-            return "".join(section("service", name) for name in own)
-        answer = super().ask(node, query, *words)
-        if query is queries.EXAMINE:
-            return answer.replace("@@manifest /etc/kubernetes/manifests/etcd.yaml", "@@service etcd")
-        return answer
+@pytest.fixture
+def cluster(tmp_path):
+    return FakeSite(FakeClock(), tmp_path / "site", planes=3, workers=1)
 
 
 @pytest.fixture
-def site(tmp_path):
-    made = ServicesSite(FakeClock(), tmp_path / "site", planes=3, workers=1)
-    made.rejected_flags = {}
-    made.services = {
-        (host, name): "3.6.8" if name == "etcd" else "1.36.3"
-        for host in made.machines
-        for name in (COMPONENTS if host.startswith("cp") else COMPONENTS[4:])
-    }
-    return made
+def site(cluster):
+    """All components are services."""
+    for machine in cluster.machines.values():
+        machine.units.replace_static_pods(*machine.manifests, "kube-proxy")
+    return cluster
 
 
 @pytest.fixture
@@ -83,10 +46,10 @@ def files(tmp_path):
 
 
 @pytest.fixture
-def plan(site, kubeconfig, capsys):
+def plan(cluster, kubeconfig, capsys):
     def called(*words):
         with pytest.raises(SystemExit) as end:
-            main(["upgrade", "plan", *words], make_app=SiteApps(site))
+            main(["upgrade", "plan", *words], make_app=SiteApps(cluster))
         said = capsys.readouterr()
         return SimpleNamespace(code=end.value.code, out=said.out, err=said.err)
 
@@ -98,7 +61,7 @@ def switches(said):
     return [(step["node"], step["id"].partition(":")[2]) for step in steps if step["action"] == "service.switch"]
 
 
-def test_without_files_the_plan_shows_the_services_and_asks_for_files(plan):
+def test_without_files_the_plan_shows_the_services_and_asks_for_files(plan, site):
     said = plan()
 
     assert said.code == 20
@@ -115,14 +78,15 @@ def test_without_files_the_plan_shows_the_services_and_asks_for_files(plan):
         (("3.7.3",), (), []),
     ],
 )
-def test_intermediate_versions_come_from_the_files(plan, files, offered, words, hops):
+def test_intermediate_versions_come_from_the_files(plan, site, files, offered, words, hops):
     said = plan(files(*offered), *words, "-o", "json")
 
     assert (said.code, [hop["to"] for hop in json.loads(said.out)["hops"]]) == (0, hops)
 
 
 def test_managers_that_an_earlier_upgrade_left_behind_catch_up_first(plan, site, files):
-    site.services["cp-2", "kube-scheduler"] = "1.35.4"
+    host = site.machines["cp-2"]
+    host.units.binaries["kube-scheduler"] = host.components["kube-scheduler"] = "1.35.4"
 
     said = plan(files("1.36.3", "1.37.2"), "-o", "json")
 
@@ -145,14 +109,14 @@ def test_the_leader_of_etcd_is_switched_last(plan, site, files):
         (("--patches", "/p"), 2, "--patches"),
     ],
 )
-def test_unsupported_option_is_refused(plan, files, words, code, text):
+def test_unsupported_option_is_refused(plan, site, files, words, code, text):
     said = plan(files("1.37.2"), *words)
 
     assert (said.code, text in said.err) == (code, True), said.err
 
 
 def test_a_flag_that_is_gone_stops_the_upgrade_until_it_is_accepted(plan, site, files):
-    site.rejected_flags["cp-2", "kube-apiserver"] = section(
+    site.machines["cp-2"].units.rejected_flags["kube-apiserver"] = section(
         "flag", "name", "/etc/default/api", text="unknown flag: --name"
     )
     flag = files("1.37.2")
@@ -172,8 +136,9 @@ def test_confirmation_screen(site, kubeconfig, files, tmp_path, monkeypatch, scr
     assert on_terminal(*words, make_app=SiteApps(site, asks=True), typed="n\n").text == screen
 
 
-def test_in_a_kubeadm_cluster_with_packages_only_etcd_comes_from_the_files(plan, site, files):
-    site.services = {key: version for key, version in site.services.items() if key[1] == "etcd"}
+def test_in_a_kubeadm_cluster_with_packages_only_etcd_comes_from_the_files(plan, cluster, files):
+    for machine in cluster.planes():
+        machine.units.replace_static_pods("etcd")
 
     said = plan(files("3.7.3"), "-o", "json")
 

@@ -16,8 +16,7 @@ from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
-from tests.fakes.removing import ShrinkingWorld
-from tests.fakes.site_world import At
+from tests.fakes.site_world import At, SiteWorld
 from tests.fakes.terminal import on_terminal
 from tests.fakes.world import FLAGS
 
@@ -26,7 +25,7 @@ REQUEST = RemoveRequest("ann@laptop", FLAGS, 600.0)
 
 @pytest.fixture
 def world(tmp_path):
-    return ShrinkingWorld(tmp_path, planes=3, workers=3, max_unavailable=9)
+    return SiteWorld(tmp_path, planes=3, workers=3, max_unavailable=9)
 
 
 def prepare(world, *names, unreachable=False, server="https://api.example.org:6443", request=REQUEST):
@@ -39,10 +38,18 @@ def prepare(world, *names, unreachable=False, server="https://api.example.org:64
     return removals.prepare(app, names, request, lambda _: None, unreachable=unreachable)
 
 
+def shortcomings(world, *removed):
+    """Return everything that is wrong after exactly these nodes should have been removed."""
+    found = world.shortcomings(None)
+    if sorted(world.site.spares) != sorted(removed):
+        found.append(f"removed: {sorted(world.site.spares)}")
+    return found + [f"{name} was not reset" for name, host in world.site.spares.items() if not host.joining.clean]
+
+
 def test_a_worker_is_drained_reset_and_deleted(world):
     world.start(prepare(world, "node-2").plan)
 
-    assert world.shortcomings("node-2") == []
+    assert shortcomings(world, "node-2") == []
     assert world.order("start", "delete_node") == ["node-2"]
 
 
@@ -53,7 +60,7 @@ def test_removal_waits_for_volumes_but_not_forever(world):
 
     world.start(prepare(world, "node-1", "node-2").plan)
 
-    assert world.shortcomings("node-1", "node-2") == []
+    assert shortcomings(world, "node-1", "node-2") == []
     done = [event.fields["why"] for event in world.sink.events if event.fields.get("action") == "remove.detach"]
     assert "csi^b" in done[-1]
     detached = [e for e in world.sink.events if e.name == "step.finished" and e.fields["action"] == "remove.detach"]
@@ -64,16 +71,16 @@ def test_leadership_is_transferred_before_the_member_is_removed(world):
     prepared = prepare(world, "cp-1")
     world.start(prepared.plan)
 
-    assert world.shortcomings("cp-1") == []
-    on_the_way = [of[:3] for of in world.effects if of[0] in {"etcdctl", "stop"}]
-    assert on_the_way == [("etcdctl", "move-leader", "2"), ("stop", "cp-1"), ("etcdctl", "member", "remove")]
+    assert shortcomings(world, "cp-1") == []
+    on_the_way = [of[:3] for of in world.effects if of[0] in {"etcdctl", "stop_api_server"}]
+    assert on_the_way == [("etcdctl", "move-leader", "2"), ("stop_api_server", "cp-1"), ("etcdctl", "member", "remove")]
     assert ["cp-2, cp-3" in warning for warning in prepared.warnings] == [True]
 
 
 def test_two_of_three_control_plane_nodes_are_removed_one_after_another(world):
     world.start(prepare(world, "cp-1", "cp-2").plan)
 
-    assert world.shortcomings("cp-1", "cp-2") == []
+    assert shortcomings(world, "cp-1", "cp-2") == []
 
 
 POINTS = [("effect", number, how) for number in range(1, 12) for how in ("before", "after")]
@@ -87,7 +94,7 @@ def test_run_killed_at_any_point_resumes_to_the_same_result(world, point):
         world.start(plan, life=Life(Death(*point)))
     world.resume()
 
-    assert world.shortcomings("cp-1") == []
+    assert shortcomings(world, "cp-1") == []
 
 
 def test_a_new_run_completes_what_a_killed_one_began(world):
@@ -98,7 +105,7 @@ def test_a_new_run_completes_what_a_killed_one_began(world):
 
     world.start(prepare(world, "cp-1").plan, run="run-2")
 
-    assert world.shortcomings("cp-1") == []
+    assert shortcomings(world, "cp-1") == []
 
 
 def test_undo_uncordons_intact_nodes_and_reports_the_others(world):
@@ -121,7 +128,7 @@ def test_undo_uncordons_intact_nodes_and_reports_the_others(world):
 def test_undo_restarts_the_api_server_of_a_node_that_has_not_left_etcd(world):
     plan = prepare(world, "cp-1").plan
     with pytest.raises(Crash):
-        world.start(plan, life=At(("stop", "cp-1")))
+        world.start(plan, life=At(("stop_api_server", "cp-1")))
     stopped = not world.machine("cp-1").up("kube-apiserver")
 
     known = world.read()
@@ -131,20 +138,20 @@ def test_undo_restarts_the_api_server_of_a_node_that_has_not_left_etcd(world):
     assert stopped
     assert world.machine("cp-1").up("kube-apiserver")
     assert world.site.cordons()["cp-1"] is None
-    assert "cp-1" in world.site.members.values()
+    assert "cp-1" in world.site.members.names()
 
 
 def test_a_reset_that_fails_leaves_the_node_object_and_can_be_repeated(world):
-    world.site.reset_rc = 1
+    world.machine("node-2").joining.reset_error = "error: the container runtime does not answer"
     plan = prepare(world, "node-2").plan
 
     with pytest.raises(CommandFailed, match="the container runtime does not answer"):
         world.start(plan)
     assert "node-2" in world.site.nodes
 
-    world.site.reset_rc = 0
+    world.machine("node-2").joining.reset_error = ""
     world.resume()
-    assert world.shortcomings("node-2") == []
+    assert shortcomings(world, "node-2") == []
 
 
 def test_undo_leaves_a_host_that_was_reset(world):
@@ -159,7 +166,8 @@ def test_undo_leaves_a_host_that_was_reset(world):
 
 @pytest.mark.parametrize("external", [True, False])
 def test_a_resumed_run_keeps_the_last_api_server_that_works(world, external):
-    world.site.external = external
+    if external:
+        world.site.use_external_etcd("https://etcd.example.org:2379")
     with pytest.raises(Crash):
         world.start(prepare(world, "cp-1").plan, life=Life(Death("effect", 1, "after")))
     for name in ("cp-2", "cp-3"):
@@ -169,7 +177,7 @@ def test_a_resumed_run_keeps_the_last_api_server_that_works(world, external):
         world.resume()
 
     assert world.machine("cp-1").up("kube-apiserver")
-    assert "cp-1" in world.site.members.values()
+    assert "cp-1" in world.site.members.names()
 
 
 # ---- refused --------------------------------------------------------------------------------------------------------
@@ -222,7 +230,7 @@ def test_pods_that_fit_nowhere_can_be_accepted(world, despite):
 
 
 def test_a_node_of_another_tool_stays(world):
-    world.site.without_kubeadm.add("node-1")
+    world.machine("node-1").missing_binaries.add("kubeadm")
 
     with pytest.raises(Refused, match=r"node-1.*kubeadm"):
         prepare(world, "node-1")
@@ -301,7 +309,7 @@ def test_only_the_member_and_the_node_of_an_unreachable_host_are_removed(world):
 
     world.start(prepare(world, "cp-1", unreachable=True).plan)
 
-    assert world.shortcomings("cp-1") == ["cp-1 was not reset"]
+    assert shortcomings(world, "cp-1") == ["cp-1 was not reset"]
 
 
 def test_reachable_host_is_not_treated_as_unreachable(world):
@@ -331,11 +339,11 @@ def test_unreachable_host_that_was_marked_lost_can_be_removed(world):
 
     world.start(prepare(world, "node-1", unreachable=True).plan)
 
-    assert world.shortcomings("node-1") == ["node-1 was not reset"]
+    assert shortcomings(world, "node-1") == ["node-1 was not reset"]
 
 
 def test_an_api_server_that_kubelets_still_use_stays_whatever_the_configuration_says(world):
-    world.site.server = "cp-1"
+    world.site.endpoint = "https://cp-1:6443"
 
     with pytest.raises(Refused, match=r"5 kubelets.*cp-1.*cp-2, cp-3, node-1"):
         prepare(world, "cp-1")

@@ -14,7 +14,9 @@ from orchestrator.commands.certificates.configuration import (
 from orchestrator.commands.certificates.copies import find_copies
 from orchestrator.commands.certificates.facts import parse_certificates, parse_host_certificates
 from orchestrator.errors import FactUnreadable
-from tests.fakes.kubeadm_pki import MANIFESTS, PKI, Pair, PkiCluster
+from tests.fakes.pki import MANIFESTS, PKI, Pair
+from tests.fakes.simulation import kubeadm_cluster
+from tests.fakes.site_own_api import list_copies
 
 DEFAULTS = """
 apiServer: {}
@@ -62,19 +64,19 @@ def test_the_host_of_the_endpoint_is_a_name_of_the_api_server(endpoint, names):
 
 
 def test_a_certificate_that_etcd_uses_for_clients_and_peers_gets_the_names_of_both():
-    plane = PkiCluster(1).hosts["cp-1"]
+    plane = kubeadm_cluster(1).machines["cp-1"]
     flags = (f"peer-cert-file={PKI}/etcd/server.crt", "initial-advertise-peer-urls=https://[fd00::2]:2380")
     plane.files[f"{MANIFESTS}/etcd.yaml"] += "".join(f"- --{flag}\n" for flag in flags).encode()
     settings = parse_settings("etcd: {local: {serverCertSANs: ['*.etcd', api.example], peerCertSANs: [peer, a_b]}}")
 
-    missing = missing_names(parse_host_certificates("cp-1", plane.describe()), settings)
+    missing = missing_names(parse_host_certificates("cp-1", plane.pki.describe()), settings)
 
     assert missing == {f"{PKI}/etcd/server.crt": ("*.etcd", "peer", "fd00::2")}
     assert settings.invalid_names == ("a_b",)
 
 
 def test_a_worker_lacks_no_names():
-    worker = parse_host_certificates("node-1", PkiCluster(1).hosts["node-1"].describe())
+    worker = parse_host_certificates("node-1", kubeadm_cluster(1).machines["node-1"].pki.describe())
 
     assert missing_names(worker, CertificateSettings(api_server_names=("lb",))) == {}
 
@@ -84,8 +86,8 @@ def test_a_key_has_the_configured_algorithm_and_not_that_of_the_old_key():
 
 
 def test_a_copy_depends_on_the_old_ca_unless_it_only_trusts_and_also_trusts_the_new_one():
-    cluster, old, new = PkiCluster(1), Pair("old"), Pair("new")
-    cluster.copies = {
+    old, new = Pair("old"), Pair("new")
+    held = {
         "a/Secret/client": Pair("client", old).pem + new.pem,
         "a/ConfigMap/only-old": old.pem,
         "a/ConfigMap/both": old.pem + new.pem,
@@ -93,6 +95,6 @@ def test_a_copy_depends_on_the_old_ca_unless_it_only_trusts_and_also_trusts_the_
         "kube-public/ConfigMap/cluster-info": old.pem,
     }
 
-    copies = find_copies(sections(cluster.list_copies()), *parse_certificates((old.pem + new.pem).decode()))
+    copies = find_copies(sections(list_copies(held)), *parse_certificates((old.pem + new.pem).decode()))
 
     assert copies == ["a/ConfigMap/only-old", "a/Secret/client"]

@@ -24,13 +24,15 @@ from orchestrator.commands.certificates.facts import (
 )
 from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.errors import FactUnreadable, Refused
-from tests.fakes.kubeadm_pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair, PkiCluster, section
+from tests.fakes.pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair
+from tests.fakes.services import section
+from tests.fakes.simulation import kubeadm_cluster
 
 SERVER, CA, SIGNER = f"{PKI}/apiserver.crt", f"{PKI}/ca.crt", f"{PKI}/ca-signer.crt"
 
 
 def read(cluster, node="cp-1"):
-    return parse_host_certificates(node, cluster.hosts[node].describe())
+    return parse_host_certificates(node, cluster.machines[node].pki.describe())
 
 
 def certificate(pair):
@@ -44,9 +46,9 @@ def staged(cluster, *cas):
         if ca is CaKind.SERVICE_ACCOUNTS:
             files |= issuing.next_token_key(host.token_keys, IssuingPolicy())
         else:
-            old = issuing.load_issuer(host.ca(ca), cluster.hosts["cp-1"].files[host.in_pki(ca.key)], "")
+            old = issuing.load_issuer(host.ca(ca), cluster.machines["cp-1"].files[host.in_pki(ca.key)], "")
             files |= issuing.next_ca(ca, old, now, IssuingPolicy())
-    cluster.hosts["cp-1"].files |= {f"{STAGE_DIRECTORY}/{name}": content for name, content in files.items()}
+    cluster.machines["cp-1"].files |= {f"{STAGE_DIRECTORY}/{name}": content for name, content in files.items()}
     return read(cluster).replacement
 
 
@@ -55,8 +57,8 @@ def edits(changes):
 
 
 def test_a_host_has_its_role_name_and_addresses():
-    cluster = PkiCluster(1)
-    cluster.hosts["cp-1"].files[f"{MANIFESTS}/kube-apiserver.yaml"] = (
+    cluster = kubeadm_cluster(1)
+    cluster.machines["cp-1"].files[f"{MANIFESTS}/kube-apiserver.yaml"] = (
         b"- --advertise-address=fd00::1\n- --secure-port=443\n- --service-cluster-ip-range=fd01::/108,10.0.0.0/8\n"
     )
 
@@ -75,8 +77,8 @@ def test_a_truncated_response_is_an_error():
 
 @pytest.mark.parametrize("content", [b"", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])
 def test_a_file_without_a_certificate_is_damaged(content):
-    cluster = PkiCluster(1)
-    cluster.hosts["cp-1"].files[SERVER] = content
+    cluster = kubeadm_cluster(1)
+    cluster.machines["cp-1"].files[SERVER] = content
 
     assert read(cluster).damaged == (SERVER,)
 
@@ -101,16 +103,16 @@ def test_a_ca_with_the_serial_number_zero_is_read_without_a_warning():
 
 @pytest.mark.parametrize(("days", "invalid"), [((-1, 1), False), ((-2, -1), True), ((1, 2), True)])
 def test_a_server_is_invalid_before_and_after_the_validity_of_its_certificate(days, invalid):
-    assert read(PkiCluster(1, days=days)).has_invalid_server() is invalid
+    assert read(kubeadm_cluster(1, days=days)).has_invalid_server() is invalid
 
 
 def test_a_missing_ca_is_refused():
     with pytest.raises(Refused, match=r"etcd/ca\.crt"):
-        read(PkiCluster(1), "node-1").ca(CaKind.ETCD)
+        read(kubeadm_cluster(1), "node-1").ca(CaKind.ETCD)
 
 
 def test_a_file_is_found_through_a_link_to_its_directory():
-    host = read(PkiCluster(1, pki="/etc/kubernetes/ssl", link=PKI))
+    host = read(kubeadm_cluster(1, directory="/etc/kubernetes/ssl", link=PKI))
 
     assert host.short_path(host.file(f"{PKI}/etcd/server.crt").path) == "etcd/server.crt"
     assert host.file("/etc/ssl/etcd/server.crt") is None
@@ -118,7 +120,7 @@ def test_a_file_is_found_through_a_link_to_its_directory():
 
 @pytest.mark.parametrize(("pki", "copied"), [(PKI, []), ("/var/lib/minikube/certs", ["apiserver.crt", "ca.crt"])])
 def test_minikube_copies_its_own_ca_and_server_certificate_in(pki, copied):
-    host = read(PkiCluster(1, pki=pki))
+    host = read(kubeadm_cluster(1, directory=pki))
 
     assert [host.short_path(file.path) for file in host.files if host.is_copied_by_minikube(file.path)] == copied
 
@@ -133,13 +135,13 @@ def test_minikube_copies_its_own_ca_and_server_certificate_in(pki, copied):
     ],
 )
 def test_the_certificates_of_a_kubelet_are_due_later_than_the_others(days, due):
-    host = read(PkiCluster(1, days=days))
+    host = read(kubeadm_cluster(1, days=days))
 
     assert {p for p in (SERVER, f"{KUBELET}/kubelet.crt", CLIENT) if is_due(host.file(p), host.clock)} == due
 
 
 def test_a_certificate_is_renewed_by_the_ca_that_signed_it_and_not_by_one_of_the_same_name():
-    host, other = read(PkiCluster(1)), read(PkiCluster(1))
+    host, other = read(kubeadm_cluster(1)), read(kubeadm_cluster(1))
 
     assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, Edit.ISSUE, CA)
     assert renewal_of(host.file(SERVER), other.signers) is None
@@ -156,9 +158,9 @@ def test_a_wrong_key_of_a_ca_is_refused_without_being_quoted(key):
 
 
 def test_an_extended_copy_of_the_old_ca_is_replaced_and_foreign_cas_stay():
-    cluster, foreign = PkiCluster(1), certificate(Pair("company"))
+    cluster, foreign = kubeadm_cluster(1), certificate(Pair("company"))
     replacement = staged(cluster, CaKind.CLUSTER, CaKind.ETCD)
-    prolonged = certificate(Pair("kubernetes", key=cluster.ca.private))
+    prolonged = certificate(Pair("kubernetes", key=cluster.pki.ca.private))
 
     trusted = with_trust([foreign, prolonged], replacement, Phase.DROP)
 
@@ -167,7 +169,7 @@ def test_an_extended_copy_of_the_old_ca_is_replaced_and_foreign_cas_stay():
 
 
 def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its_own_file_first():
-    cluster = PkiCluster(1)
+    cluster = kubeadm_cluster(1)
     replacement = staged(cluster, CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS)
 
     assert edits(replacement_changes(read(cluster), replacement, Phase.TRUST)) == [
@@ -177,7 +179,7 @@ def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its
 
 
 def test_a_worker_gets_no_key_of_a_ca():
-    cluster = PkiCluster(1)
+    cluster = kubeadm_cluster(1)
 
     changes = replacement_changes(read(cluster, "node-1"), staged(cluster, *CaKind), Phase.SWITCH)
 
@@ -185,8 +187,8 @@ def test_a_worker_gets_no_key_of_a_ca():
 
 
 def test_the_last_phase_takes_the_link_to_the_old_ca_out_and_restores_the_manifest_last():
-    cluster = PkiCluster(1)
-    replacement, files = staged(cluster, CaKind.CLUSTER), cluster.hosts["cp-1"].files
+    cluster = kubeadm_cluster(1)
+    replacement, files = staged(cluster, CaKind.CLUSTER), cluster.machines["cp-1"].files
     files[SERVER] = Pair("kube-apiserver", Pair("new")).pem + replacement.public["cluster.cross"].encode()
     files[SIGNER] = replacement.public["cluster.new"].encode()
     files[CONTROLLER_MANAGER] = f"- --cluster-signing-cert-file={SIGNER}".encode()
@@ -220,10 +222,10 @@ net|DaemonSet/cni|
 
 def test_pods_with_tokens_that_started_before_are_rolled_out_with_the_network_first():
     sets = "shop|web-1|Deployment/web\nshop|new-1|Deployment/new\nkube-system|dns-1|Deployment/dns"
-    rows = section("pods", PODS) + section("replicasets", sets) + section("controllers", CONTROLLERS)
+    rows = section("pods", text=PODS) + section("replicasets", text=sets) + section("controllers", text=CONTROLLERS)
     answer = sections(rows + section("clock 09"))
 
-    stale = find_stale_pods(answer, "05", parse_tokens(sections(section("tokens", "shop/ci filled"))))
+    stale = find_stale_pods(answer, "05", parse_tokens(sections(section("tokens", text="shop/ci filled"))))
 
     assert stale.controllers == ("net/DaemonSet/cni", "kube-system/Deployment/dns", "shop/Deployment/web")
     assert stale.others == ("shop/legacy", "shop/db-0", "shop/from-the-future")

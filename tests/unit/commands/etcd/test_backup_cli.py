@@ -207,7 +207,7 @@ def backup(run, apps):
 @pytest.fixture
 def unwell(apps):
     for machine in apps.site.planes():
-        machine.components.pop("etcd")
+        machine.gone(["etcd"], 0.0, 3600.0)
 
 
 def recipient():

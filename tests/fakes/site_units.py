@@ -1,0 +1,157 @@
+"""systemd's units on a host of the simulated cluster: the kubelet, and components that are not static pods."""
+
+import hashlib
+
+from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.services import SERVICES
+from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
+from orchestrator.commands.upgrade.services.steps import SWITCH
+from orchestrator.maintenance.packages.staging_steps import MAKE_DIRECTORY, STAGED
+from tests.fakes.services import section, service_answer
+from tests.fakes.site_parts import HostPart
+
+#: The beginning of a binary for amd64. In a simulated binary, its version follows.
+ELF = b"\x7fELF\x02\x01" + bytes(12) + b"\x3e\x00"
+
+
+def component_of(unit):
+    return unit.removesuffix(".service")
+
+
+def _staged_path(program, version):
+    return f"{program}.{version}"
+
+
+class UnitsOnHost(HostPart):
+    """The units, by the names of their components.
+
+    Attributes:
+        binaries: Component -> the installed version, for services other than the kubelet.
+        holds: Component -> the plan whose drop-in keeps it stopped, even after a reboot.
+        kubelet_stopped_at: When the kubelet was stopped; None while it runs.
+        swap: A swap file that comes back with a boot. The kubelet then fails to start.
+        rejected_flags: Component -> what its new binary says about the unit's flags.
+    """
+
+    def __init__(self, machine):
+        super().__init__(machine)
+        self.binaries, self.holds = {}, {}
+        self.kubelet_stopped_at, self.swap = None, ""
+        self.rejected_flags = {}
+
+    def answers(self):
+        return {
+            SERVICES: self._describe,
+            PROGRAMS: lambda *words: "".join(section("program", w, text=f"path={w}") for w in words if w[:1] == "/"),
+            CHECK_FLAGS: lambda component, *_: self.rejected_flags.get(component, ""),
+            STAGED: self._describe_staged,
+        }
+
+    def commands(self):
+        return {MAKE_DIRECTORY: self.mkdir}
+
+    def jobs(self):
+        return {SWITCH: self._switch}
+
+    def replace_static_pods(self, *components):
+        """Run these components as services from now on."""
+        for name in components:
+            self.binaries[name] = self.machine.manifests.pop(name, self.machine.running)
+            self.machine.components[name] = self.binaries[name]
+            self.site.pods.pop(f"kube-system/{name}-{self.machine.name}", None)
+
+    def runs(self, component):
+        if component == "kubelet":
+            return self.kubelet_stopped_at is None
+        return component in self.machine.components
+
+    def state(self, component):
+        """Return the unit's ActiveState."""
+        if self.runs(component):
+            return "active"
+        restarts = component == "kubelet" and self.swap and component not in self.holds
+        return "activating" if restarts else "inactive"
+
+    def stop(self, component, *, hold=""):
+        """Stop a unit. Without a kubelet, containers keep running."""
+        self.site.diary.append(f"end {component} {self.machine.name}")
+        if hold:
+            self.holds[component] = hold
+        if component != "kubelet":
+            self.machine.stop_component(component)
+        elif self.runs(component):
+            self.kubelet_stopped_at = self.site.wall()
+
+    def start(self, component):
+        """Remove a unit's hold, and start it."""
+        self.site.diary.append(f"start {component} {self.machine.name}")
+        self.holds.pop(component, None)
+        if component != "kubelet":
+            self.machine.start_component(component)
+        elif not self.swap:
+            self.kubelet_stopped_at = None
+            self.machine.power.halted.clear()
+            self.machine.start_kubelet()
+            for name in tuple(self.machine.manifests):
+                self.machine.start_component(name)
+
+    def _describe(self, *_):
+        machine = self.machine
+        parts = [section("manifest", name) for name in machine.manifests]
+        parts += [
+            section("hostname", text=machine.name),
+            section("addresses", text=machine.address),
+            section("architecture", text="x86_64"),
+            section("servers", text=self._etcd_servers() if machine.plane else ""),
+        ]
+        installed = {"kubelet": machine.packages["kubelet"].version, **self.binaries}
+        running = {"kubelet": machine.running, **machine.components}
+        for name, version in installed.items():
+            flags = f"name={machine.name}"
+            if name == "kube-apiserver":
+                flags += f"\netcd-servers={self._etcd_servers()}"
+            facts = {"Running": f"Version: v{_upstream(running[name])}"} if self.runs(name) else {"pid": ""}
+            parts.append(service_answer(name, version=_upstream(version), flags=flags, next_flags=flags, **facts))
+        return "".join(parts)
+
+    def _etcd_servers(self):
+        return self.site.external or "https://127.0.0.1:2379"
+
+    def _describe_staged(self, *wanted):
+        parts = []
+        for word in wanted:
+            version, _, program = word.partition(":")
+            path = _staged_path(program, version)
+            lines = [path]
+            if content := self.machine.files.get(path):
+                lines += [hashlib.sha256(content).hexdigest(), content.removeprefix(ELF).decode()]
+            parts.append(section("staged", word, text="\n".join(lines)))
+        return "".join(parts)
+
+    def mkdir(self, **_):
+        """Files need no directory here."""
+
+    def _switch(self, job, unit, program, version, **_):
+        machine, component = self.machine, component_of(unit)
+        if _staged_path(program, version) not in machine.files:
+            job.say(f"{component} {version} is not on this host", error=True)
+            return 1
+        yield 1.0
+        if component == "kubelet":
+            self.site.rules.installs(machine, ["kubelet"])
+            machine.packages["kubelet"].version = version.removeprefix("v")
+            machine.restart_kubelet()
+            return 0
+        if component == "etcd":
+            self.site.rules.etcd_stops(machine)
+        self.binaries[component] = machine.components[component] = version.removeprefix("v")
+        if component in STATIC:
+            machine.gone((component,), 0.0, machine.start_delay_s.get(component, 1.0))
+        self.site.rules.look()
+        yield 3.0
+        return 0
+
+
+def _upstream(version):
+    """etcd's images have a suffix that its binaries lack."""
+    return version.partition("-")[0]

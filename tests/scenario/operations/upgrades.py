@@ -1,0 +1,112 @@
+"""Upgrades of Kubernetes."""
+
+import hashlib
+
+import pytest
+
+from orchestrator.cluster.facts.openpgp import parse_keys
+from orchestrator.cluster.facts.services import COMPONENTS
+from orchestrator.errors import Paused
+from tests.fakes import openpgp
+from tests.fakes.crash import Crash, Life
+from tests.fakes.pki import DAY_S, NOW
+from tests.fakes.site_units import ELF
+from tests.scenario.operations.operation import NEW, OLD, ONE, Operation, runs
+
+UPGRADE, TRIAL = "upgrade apply --to 1.37 --yes", "upgrade apply --trial --yes"
+KEYRING, PROXY_SERVER = "/etc/apt/keyrings/k.gpg", "https://127.0.0.1:6443"
+
+
+def versions(site):
+    """Return the version of each API server, and the one that it emulates."""
+    return {(machine.server, machine.behaves) for machine in site.planes()}
+
+
+def is_upgraded(site):
+    return site.addons == NEW
+
+
+def let_the_key_expire_and_edit_kube_proxy(simulation):
+    signer = openpgp.Signer("Kubernetes")
+    expiring, renewed = signer.key(NOW + 5 * DAY_S), signer.key(NOW + 800 * DAY_S)
+    for machine in simulation.site.machines.values():
+        machine.files[KEYRING], machine.proxy_server = expiring, PROXY_SERVER
+        machine.keys = openpgp.section(f"key {KEYRING}", expiring) + openpgp.section("published", renewed)
+
+
+def has_a_renewed_key_and_its_edit(site):
+    expiries = [parse_keys(machine.files[KEYRING])[0].expires for machine in site.machines.values()]
+    return min(expiries) > NOW + 700 * DAY_S and site.machines["cp-1"].proxy_server == PROXY_SERVER
+
+
+def pause_an_upgrade(simulation):
+    simulation.run(f"{UPGRADE} --pause-after control-planes", code=Paused.exit_code)
+
+
+def install_kubeadm_halfway(simulation):
+    """The installation is killed after apt has removed the hold."""
+    simulation.kill(UPGRADE, after="start cp-1", time=2)
+    simulation.site.pass_time(60)
+    simulation.site.machines["cp-1"].packages["kubeadm"].held = False
+
+
+def holds_its_packages(site):
+    return all(package.held for package in site.machines["cp-1"].packages.values())
+
+
+def start_a_rollback(simulation):
+    simulation.run(TRIAL)
+    simulation.site.pass_time(60)
+
+    def die_once_the_manifests_are_back():
+        life.dead = bool(simulation.site.machines["cp-1"].replaced_manifests)
+
+    life = Life(each=die_once_the_manifests_are_back)
+    with pytest.raises(Crash):
+        simulation.run("upgrade rollback --yes", life=life)
+    simulation.site.machines["cp-1"].left.clear()  # `undo` keeps the output of the interrupted run's commands
+
+
+def use_services(simulation):
+    for machine in simulation.site.machines.values():
+        machine.units.replace_static_pods(*machine.manifests, "kube-proxy")
+    directory = simulation.home / f"files/v{NEW}"
+    directory.mkdir(parents=True)
+    binary = ELF + f"v{NEW}".encode()
+    for name in COMPONENTS[1:]:
+        (directory / name).write_bytes(binary)
+        (directory / f"{name}.sha256").write_text(hashlib.sha256(binary).hexdigest())
+
+
+def has_new_services(site):
+    running = {version for m in site.machines.values() for name, version in m.components.items() if name != "etcd"}
+    return running | {machine.running for machine in site.machines.values()} == {NEW}
+
+
+def has_a_new_worker(site):
+    return list(site.machines) == ["cp-1", "node-1-v1-37-2"] and not site.spares["node-1"].on
+
+
+REPLACE = f"{UPGRADE} --strategy replace --create-machine create-machine --destroy-machine destroy-machine"
+OPERATIONS = {
+    "upgrade": Operation(UPGRADE, is_upgraded, version=NEW, site=ONE),
+    "upgrade of an edited cluster": Operation(
+        UPGRADE, has_a_renewed_key_and_its_edit, let_the_key_expire_and_edit_kube_proxy, NEW, ONE
+    ),
+    "upgrade after a pause": Operation("resume {run}", is_upgraded, pause_an_upgrade, NEW, ONE),
+    "undo of an upgrade": Operation(
+        "undo {run} --yes", holds_its_packages, install_kubeadm_halfway, None, ONE, healthy=False
+    ),
+    "upgrade with new machines": Operation(REPLACE, has_a_new_worker, lambda s: s.provide_machines(), NEW, ONE),
+    "upgrade of services": Operation(
+        f"{UPGRADE} --files files --no-try-data", has_new_services, use_services, None, ONE
+    ),
+    "trial": Operation(TRIAL, lambda site: versions(site) == {(NEW, "1.36")}, version=None, site=ONE),
+    "rollback of a trial": Operation(
+        "upgrade rollback --yes", lambda site: versions(site) == {(OLD, OLD)}, runs(TRIAL), None, ONE
+    ),
+    "undo of a rollback": Operation(
+        "undo {run} --yes", lambda site: versions(site) == {(NEW, "1.36")}, start_a_rollback, None, ONE
+    ),
+    "end of a trial": Operation("upgrade finish --yes", lambda s: versions(s) == {(NEW, NEW)}, runs(TRIAL), NEW, ONE),
+}
