@@ -67,9 +67,8 @@ def answer(machine, query, words, since):
         BOOT: lambda: _boot(machine),
         WORKING_DIRECTORY: lambda: _working_directory(machine, *words),
         SHUTDOWN: lambda: "",
-        **dict.fromkeys(
-            (READINESS, ACTIVITY), lambda: machine.readiness[0] if machine.site.wall() < machine.readiness[1] else ""
-        ),
+        READINESS: lambda: _readiness(machine) + _swap(machine),
+        ACTIVITY: lambda: _readiness(machine),
         queries.REBOOT: lambda: _reboot(machine),
         queries.KEPT: lambda: _kept(machine),
         OFFERS: lambda: _offers(machine, *words),
@@ -138,6 +137,15 @@ def _look(machine):
 def _is_stray(path):
     directory, _, name = path.rpartition("/")
     return directory == MANIFESTS and name.removesuffix(".yaml") not in STATIC
+
+
+def _readiness(machine):
+    blockers, until = machine.readiness
+    return blockers if machine.site.wall() < until else ""
+
+
+def _swap(machine):
+    return section("kubelet", text="kubelet") + section("swap", text=machine.units.swap) if machine.units.swap else ""
 
 
 def _reboot(machine):

@@ -312,10 +312,10 @@ def test_a_colleague_starts_the_cluster_from_another_machine_while_its_hosts_boo
     run(cluster, *STOP)
     power(cluster, on=False)
     operator(cluster).use_machine("desk")
-    for after_s, name in ((20, "node-2"), (40, "cp-1"), (60, "node-1")):
-        cluster.after(after_s, partial(power, cluster, name, on=True))
 
     lost = run(cluster, *START, code=12)
+    for after_s, name in ((20, "node-2"), (40, "cp-1"), (60, "node-1")):
+        cluster.after(after_s, partial(power, cluster, name, on=True))
     said = run(cluster, *START, "--via", "root@cp-1")
 
     assert "--via" in lost
@@ -402,7 +402,7 @@ def test_the_stop_warns_about_swap_and_the_start_reports_the_failing_kubelet(run
     failed = run(cluster, *START, "--timeout", "10s", code=30)
 
     assert re.search("warning: node-2: .*swap", warned)
-    assert re.search("node-2: kubelet .*running with swap on", failed)
+    assert re.search("node-2: kubelet.service .*running with swap on", failed)
     assert "orchestrator cluster start --skip-node node-2" in failed
     assert "shop/web clients 2 2" in run(cluster, *START, "--skip-node", "node-2")
 
