@@ -3,12 +3,12 @@
 from types import SimpleNamespace
 
 import pytest
-from tests.fakes.removing import Shrinking
 
 from orchestrator.cli.main import main
 from orchestrator.kube.model import PersistentVolume, Taint
 from orchestrator.kube.selectors import Selector
 from tests.fakes.application import SiteApp
+from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
 
 
@@ -21,7 +21,7 @@ class Looking(SiteApp):
 
 @pytest.fixture
 def site(tmp_path):
-    made = Shrinking(FakeClock(), tmp_path / "site", planes=1, workers=3)
+    made = FakeSite(FakeClock(), tmp_path / "site", planes=1, workers=3)
     made.add_controller("StatefulSet", "shop", "db", 1, on=("node-1",))
     made.pass_time(1)
     return made

@@ -30,7 +30,10 @@ def failed_drain(desk, api):
 
 @pytest.mark.usefixtures("desk")
 def test_confirmation_without_a_summary(screen):
-    assert session("cordon", "--all", typed="y\n") == screen
+    text = session("cordon", "--all", typed="y\n")
+
+    # The nodes are cordoned in parallel, so either may start first.
+    assert text.replace("n2: cordon\nn1: cordon\n", "n1: cordon\nn2: cordon\n") == screen
 
 
 @pytest.mark.usefixtures("failed_drain")
