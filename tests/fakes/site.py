@@ -31,7 +31,6 @@ from orchestrator.errors import (
 from orchestrator.kube.model import Answer, LeaseRenewal, NodeAddress, PodChange
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
-from orchestrator.maintenance.etcd.members import quorum
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.storage.destinations.base import part_name
 from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
@@ -244,9 +243,8 @@ class FakeSite(FakeCluster):
 
     def etcd_serves(self):
         """Whether most members have a process. Use `gone` to take an API server down with a member's restart."""
-        started = [m for m in self.planes() if m.on and "etcd" in m.components and m.etcd.member_id in self.members]
-        voters = [member for member in self.members.values() if not member.learner]
-        return bool(self.external) or len(started) >= quorum(len(voters))
+        started = [m.etcd.member_id for m in self.machines.values() if m.on and "etcd" in m.components]
+        return bool(self.external) or self.members.have_quorum(started)
 
     def broke(self, where):
         """Return whether a read fails there, and use up one failure."""

@@ -132,6 +132,7 @@ class JoiningOnHost(HostPart):
         return "".join([*parts, section("end")])
 
     def stop_api_server(self, **_):
+        self.site.rules.api_server_stops_for_a_removal(self.machine)
         self.machine.units.stop("kubelet")
         self.machine.stop_component("kube-apiserver")
 

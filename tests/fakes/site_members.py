@@ -39,9 +39,11 @@ class Members(dict):
         hosts = [host for host in self._site.machines.values() if host.etcd.member_id in self]
         return {host.etcd.member_id: host for host in hosts if host.up("etcd")}
 
-    def have_quorum(self):
+    def have_quorum(self, among=None):
+        """Whether most voters are among these IDs; by default, among the members that respond."""
+        among = self.running() if among is None else among
         voters = {number for number, member in self.items() if not member.learner}
-        return len(voters & self.running().keys()) >= quorum(len(voters))
+        return len(voters.intersection(among)) >= quorum(len(voters))
 
     def join(self, machine, initial_cluster):
         """Return the ID that a host without data gets, if its `--initial-cluster` lists exactly the members."""
@@ -63,7 +65,7 @@ class Members(dict):
                     raise ScriptFailed("etcdserver: not leader")
                 self._site.leader = self.running()[int(heir, 16)].name
             case ["member", "remove", number]:
-                self._remove(int(number, 16))
+                self._remove(int(number, 16), speaker)
             case ["member", "add", _, "--learner", urls]:
                 peer = urls.removeprefix("--peer-urls=")
                 if any(member.peer == peer for member in self.values()):
@@ -77,12 +79,12 @@ class Members(dict):
             case _:
                 raise AssertionError(f"this host does not know etcdctl {arguments}")
 
-    def _remove(self, number):
+    def _remove(self, number, speaker):
         """A member exits when it is removed."""
         if number not in self:
             raise ScriptFailed("etcdserver: member not found")
         host = self.running().get(number)
         del self[number]
-        self._site.rules.member_leaves(host)
+        self._site.rules.member_leaves(host, speaker)
         if host:
             host.stop_component("etcd")

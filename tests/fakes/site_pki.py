@@ -278,7 +278,8 @@ class PkiOnHost(HostPart):
         if not self.pending:
             return
         restarting = [name for name in STATIC if name in machine.components and not (name == "etcd" and spare_etcd)]
-        if "etcd" in restarting and machine.serves():
+        # Of two members, neither can restart without a loss of quorum, and their certificates expire all the same.
+        if "etcd" in restarting and machine.serves() and len(self.site.members) != 2:
             self.site.rules.etcd_stops(machine)
         if f"{KUBELET}/kubelet.crt" not in machine.files:
             machine.files |= _self_signed(machine, (0, 365))

@@ -67,10 +67,10 @@ class Rules:
         self._demand(not others, f"kubeadm on {machine.name} while it runs on {others}")
 
     def etcd_stops(self, machine):
-        """An etcd member may be stopped only if the others keep quorum. With one or two members, they never can."""
+        """An etcd member may be stopped only if the other members, if any, keep quorum."""
         planes = self._site.planes()
         living = [m.name for m in planes if m is not machine and m.up("etcd")]
-        enough = len(planes) <= 2 or len(living) >= quorum(len(planes))
+        enough = len(planes) == 1 or len(living) >= quorum(len(planes))
         self._demand(enough, f"etcd of {machine.name} stops, and only {living} live")
 
     def etcd_stops_for_a_restore(self, machine):
@@ -83,10 +83,15 @@ class Rules:
         tokens = {m.name: m.etcd.live.token for m in self._site.planes() if m.etcd.live}
         self._demand(len(set(tokens.values())) == 1, f"etcd of {machine.name} starts, and the data differs: {tokens}")
 
-    def member_leaves(self, machine):
+    def member_leaves(self, machine, speaker):
         """The remaining members keep quorum, and their leader. `machine` is None if the member was not running."""
         self._demand(self._site.members.have_quorum(), "a member leaves etcd, and no quorum is left")
         self._demand(machine is None or machine.name != self._site.leader, "the leader leaves etcd")
+        self._demand(machine is not speaker, f"{speaker.name} removes its own member")
+
+    def api_server_stops_for_a_removal(self, machine):
+        """It stops before its etcd member leaves, or it would keep clients waiting."""
+        self._demand(machine.etcd.member_id in self._site.members, f"the API server of {machine.name} stops too late")
 
     def resets(self, machine):
         """A host is reset only after its pods and its etcd member have left."""
