@@ -44,7 +44,7 @@ check: $(READY) ## run lint, types, the unit tests and the quick scenarios; use 
 	+@$(MAKE) --no-print-directory -j2 lint types-linux
 	+@$(MAKE) --no-print-directory unit
 
-test: ## also run all scenarios, the contracts, the essential API tests and an install; needs no root, Go or Docker
+test: ## also run the other scenarios, the contracts, the essential API tests and an install; needs no root, Go or Docker
 	+@$(STAGES) setup static covered without-root
 
 test-nodes: ## run the exercises and a short test for each command that changes a host; needs root on Debian

@@ -61,7 +61,16 @@ _NEWEST = {"LAB_VERSION": versions.NEWEST}
 SUITES = (
     _journey("year-upgrade"),
     _journey("year-maintenance"),
-    _on_fakes("matrices", "tests/unit", "tests/scenario"),
+    _on_fakes(
+        "matrices",
+        "tests/unit",
+        *(
+            f"tests/scenario/{name}"
+            for name in ("cli", "cluster", "commands", "engine", "kube", "maintenance", "transport")
+        ),
+        *_modules("scenario", "at_exit child_process crash_matrix planted_secrets released released_data"),
+    ),
+    _on_fakes("operations", "tests/scenario/operations"),
     Suite("install", ("tests/install",), needs_root=False),
     Suite("hosts", ("tests/hosts", "tests/contract")),
     _on_api(

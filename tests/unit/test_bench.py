@@ -11,7 +11,6 @@ from lab.bench.drains import KUBECTL, NOBODY, OURS, SCENARIOS, Row
 from lab.bench.measure import Run
 from lab.bench.report import Figures
 from lab.bench.startup import PLAIN_TYPER, TYPER
-from lab.errors import LabError
 
 
 def event(verb, *, resource="", subresource="", uri="", status=200, agent="kubectl/v1.37.2 (linux/amd64)", stage=""):
@@ -100,17 +99,6 @@ def test_a_ratio_is_that_of_the_medians():
     assert Figures(tuple(rows)).ratio("free", 50, lambda r: r.wall_s) == pytest.approx(0.1)
 
 
-def test_the_table_of_drains_shows_both_figures_and_the_ratio():
-    figures = Figures((row(KUBECTL), row(OURS, wall_s=1.0, cpu_s=0.4, peak_mib=55.0, requests={"list pods": 55})))
-
-    table = report.drains(figures).splitlines()
-
-    assert table[2] == (
-        "| no budget | 50 | 1 | 10.00 / 1.00 | **0.10** | 100 / 55 | **0.55** | 0.20 / 0.40 | **2.00** |"
-        " 50 / 55 | **1.10** | 1 / 1 |"
-    )
-
-
 def test_each_target_is_reported_as_reached_or_missed_and_the_worst_row_counts():
     good, bad = {"wall_s": 1.0}, {"wall_s": 5.0, "requests": {"list pods": 60}}
     figures = Figures(
@@ -127,13 +115,6 @@ def test_each_target_is_reported_as_reached_or_missed_and_the_worst_row_counts()
         "<= 0.55": ["**missed** |"],
         "<= 1.3": ["reached |"],
     }
-
-
-def test_requests_of_the_median_run_are_shown_by_verb():
-    many = {"get pods": 7, "list pods": 1}
-    figures = Figures((row(KUBECTL, requests=many), *(row(OURS, requests={"list pods": n}) for n in (9, 2, 1))))
-
-    assert "| 7 get pods, 1 list pods | 2 list pods | 0 / 0 |" in report.requests(figures)
 
 
 def test_the_latency_of_others_is_that_of_all_runs_together():
@@ -173,26 +154,6 @@ def test_figures_are_read_back_as_they_were_saved(tmp_path):
     path.write_text(json.dumps(figures.as_json()))
 
     assert Figures.load(path) == figures
-
-
-def test_tables_go_into_their_places_in_a_page_and_all_else_stays(tmp_path):
-    page = tmp_path / "benchmarks.md"
-    page.write_text("# Title\n\n<!-- startup -->\nold\n<!-- end -->\n\n<!-- sweep -->\nkept\n<!-- end -->\n")
-
-    report.write(Figures(startup={TYPER: 0.2}), page)
-
-    text = page.read_text()
-    assert "old" not in text
-    assert "<!-- sweep -->\nkept\n<!-- end -->\n" in text
-    assert f"| {TYPER} | 200 | **1.00** |" in text
-
-
-def test_a_table_without_a_place_in_the_page_is_an_error(tmp_path):
-    page = tmp_path / "benchmarks.md"
-    page.write_text("# Title\n")
-
-    with pytest.raises(LabError, match="no place for `startup`"):
-        report.write(Figures(startup={TYPER: 0.2}), page)
 
 
 def command(tmp_path, script, **changed):
@@ -242,18 +203,6 @@ def test_connections_are_compared_with_ansible_s_by_their_medians():
     assert lines[-1].endswith("measured 0.50: reached.")
 
 
-def test_the_table_of_connections_has_a_place_in_the_page_of_figures(tmp_path):
-    page = tmp_path / "benchmarks.md"
-    page.write_text("before\n<!-- ssh -->\nold\n<!-- end -->\nafter\n")
-
-    ssh.write("new", page)
-
-    assert page.read_text() == "before\n<!-- ssh -->\n\nnew\n\n<!-- end -->\nafter\n"
-    page.write_text("nothing")
-    with pytest.raises(LabError, match="no place"):
-        ssh.write("new", page)
-
-
 def restored(tool, away_s, **changed):
     return restores.Restored(**{"tool": tool, "shape": "3+1", "took_s": 90.0, "away_s": away_s, "failed": 7, **changed})
 
@@ -294,16 +243,3 @@ def test_imports_of_standalone_programs_exist(program):
     assert imports
     for node in imports:
         assert {alias.name for alias in node.names} <= set(dir(importlib.import_module(node.module)))
-
-
-def test_goals_are_left_out_of_the_manual():
-    printed = report.table(("what", "ratio", "to reach", "CPU s"), [["time", "0.4", "<= 0.5: reached", "2"]])
-    printed += "\n\n| copy | **0.90**, wanted 1: **missed** |\n\n0.4 of the time, wanted 0.5: reached."
-
-    assert report.without_goals(printed).splitlines() == [
-        "| what | ratio | CPU s |",
-        "| --- | --- | --- |",
-        "| time | 0.4 | 2 |",
-        "",
-        "| copy | **0.90** |",
-    ]

@@ -1,6 +1,6 @@
 """Every operation on the simulated cluster, with components that start late: undisturbed, and killed at any write.
 
-`make test` kills each operation at one journal write. The suite `matrices` tries them all.
+`make test` kills each operation at one journal write. The suite `operations` tries them all.
 """
 
 import random
