@@ -250,7 +250,7 @@ class CommandLine:
         arguments += [
             Argument("--from", a.value, repeatable=True) for a in typed if a.option == "--to" and a.repeatable
         ]
-        if self.app and self.app.settings.ssh:
+        if self.app and self.app.settings.ssh and not self.settings.get("ORCHESTRATOR_SSH"):
             arguments.append(Argument("--ssh", value=True))
         choice = self._choice()
         if choice and not self._value_of("--kubeconfig") and len(choice.files) == 1 and _unusual(choice):

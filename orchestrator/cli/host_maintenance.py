@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -185,6 +185,15 @@ def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, comman
         return f"Nothing to do on {names(list(work.hosts))}: {state}.{perform.suffix(app)}"
     if not outcome.run:
         return ""
+    return _result(work, outcome, outcome.took_s)
+
+
+def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
+    """Return the last lines of a resumed run."""
+    return {}, _result(maintenance.work_of(outcome.plan), outcome, None) if shown else "", 0
+
+
+def _result(work: maintenance.HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).previous
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
-    return f"{report.result(work, rebooted, outcome.took_s)}\nReport: {perform.report_command(outcome)}"
+    return f"{report.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"

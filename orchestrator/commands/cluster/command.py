@@ -108,7 +108,9 @@ def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error:
 def _read_cluster(app: Connection, nodes: Sequence[Node], without: Sequence[str]) -> RunningCluster:
     """Read what the order of the applications is derived from."""
     reader = app.reader
-    pods = [pod for pod in reader.pods() if pod.node not in without]
+    # Source: kube-controller-manager, `podgc`: the pods of a deleted node stay in the API for up to a minute.
+    stopping = {node.name for node in nodes} - set(without)
+    pods = [pod for pod in reader.pods() if not pod.node or pod.node in stopping]
     return RunningCluster(
         nodes,
         pods,

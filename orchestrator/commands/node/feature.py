@@ -30,15 +30,17 @@ FEATURE = Feature(
         )
     },
     runs={
-        "node-add": Run(undo="maintenance.machines.add.plan:undo"),
+        "node-add": Run(undo="maintenance.machines.add.plan:undo", result="commands.node.add.cli:resumed_result"),
         "node-remove": Run(
             undo="maintenance.machines.remove.plan:undo",
             question=" permanently",
+            result="commands.node.remove.cli:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-run": Run(
             undo="maintenance.system.plan:undo_command",
             maintenance=True,
+            result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-lost": Run(

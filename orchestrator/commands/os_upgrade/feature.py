@@ -12,6 +12,7 @@ FEATURE = Feature(
         "os-upgrade": Run(
             undo="maintenance.machines.replace.plan:undo",
             maintenance=True,
+            result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         )
     },

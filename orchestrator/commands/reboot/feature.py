@@ -6,5 +6,11 @@ from orchestrator.kube.permissions import MAINTENANCE
 FEATURE = Feature(
     commands=(Command("reboot", "Drain and reboot nodes", "commands.reboot.cli:reboot"),),
     permissions={"reboot": MAINTENANCE},
-    runs={"reboot": Run(maintenance=True, precheck="maintenance.forecast.command:precheck")},
+    runs={
+        "reboot": Run(
+            maintenance=True,
+            precheck="maintenance.forecast.command:precheck",
+            result="cli.host_maintenance:resumed_result",
+        )
+    },
 )

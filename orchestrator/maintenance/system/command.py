@@ -12,32 +12,36 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection, DryRun
-from orchestrator.cluster.facts.queries import REBOOT
+from orchestrator.cluster.facts.queries import CLOCK, REBOOT
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine.parallel import attempt_all, merge_errors, run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import Refused
+from orchestrator.errors import HostUnreachable, Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import leading_hosts, read_members
 from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.health.steps import NoteBaseline
 from orchestrator.maintenance.machines.add.command import read_version
 from orchestrator.maintenance.machines.add.plan import AddRequest
+from orchestrator.maintenance.machines.add.steps import PrepareMachine
+from orchestrator.maintenance.machines.remove.steps import DeleteNode
 from orchestrator.maintenance.machines.replace.command import find_machines
 from orchestrator.maintenance.packages.files.locations import ReleaseFiles
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import choose_strategy
 from orchestrator.maintenance.system import plan as planner
+from orchestrator.maintenance.system.command_steps import RunHostCommand
 from orchestrator.maintenance.system.containers import find_unbootable
 from orchestrator.maintenance.system.facts import HostUpdates, UpdateSelection
-from orchestrator.maintenance.system.host_command import has_version, skew_findings
+from orchestrator.maintenance.system.host_command import HostCommand, has_version, skew_findings
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy, SystemOptions
-from orchestrator.maintenance.system.package_steps import read_updates
+from orchestrator.maintenance.system.package_steps import InstallUpdates, read_updates
 from orchestrator.maintenance.system.plan import HostTask, NewWorkers
 from orchestrator.maintenance.system.readiness import BUSY_WAIT_S, READINESS, TRANSIENT, cluster_findings, host_findings
 from orchestrator.maintenance.system.servers import only_servers, quorum_findings
@@ -86,6 +90,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     selected = [nodes[name] for name in options.nodes]
     app.machines.add_nodes(selected)
     say(f"Checking {names(options.nodes)}")
+    _refuse_unreachable(reader, selected)
     refuse_unfinished(reader, "node run" if options.hosts.command else options.kind, options.nodes, nodes.values())
     control_planes = find_control_planes(reader, nodes, options.nodes)
     etcd = read_members(reader, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
@@ -117,6 +122,44 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     repaired = {target.name for target in stays if target.updates}
     findings = tuple(f for f in found if f.check != "UnfinishedPackages" or f.where not in repaired)
     return PreparedMaintenance(plan, work, options.strategy, why, findings)
+
+
+def work_of(plan: Plan) -> HostWork:
+    """Return what the plan of a journal does on each host, as far as the last lines of a run report it."""
+    updates = {step.node: step.params.updates for step in plan.steps_of(InstallUpdates.Params)}
+    commands = {
+        step.node: HostCommand(step.params.argv, step.params.run_timeout_s)
+        for step in plan.steps_of(RunHostCommand.Params)
+    }
+    old = [step.node for step in plan.steps_of(DeleteNode.Params)]
+    new = [step.node for step in plan.steps_of(PrepareMachine.Params)]
+    targets = tuple(
+        HostTask(step.node, reboot=None, updates=updates.get(step.node, ()), command=commands.get(step.node))
+        for step in plan.steps_of(NoteBaseline.Params)
+    )
+    return HostWork(targets=targets, replaced=dict(zip(old, new, strict=True)))
+
+
+def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None:
+    """Raise for hosts that are off, before one query after another waits for them."""
+
+    def reach(node: Node) -> None:
+        answer = reader.ask_whether_up(node.name)
+        if answer.alive:
+            return
+        if not node.ready:
+            remedy = f"power it on, or check the connection: {suggest.orchestrator('hosts check', node.name)}"
+            raise HostUnreachable(answer.text, remedy=remedy)
+        reader.ask(node.name, CLOCK)  # its kubelet reports, so the connection gets the usual retries
+
+    failed = {each.item.name: each.error for each in attempt_all(selected, reach) if each.error}
+    if not failed:
+        return
+    error = merge_errors(list(failed.values()))
+    if len(failed) < len(selected):
+        error.remedy += f"\nor continue without {names(list(failed))}"
+        error.with_flags = tuple(f"--skip-node {name}" for name in failed)
+    raise error
 
 
 def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:

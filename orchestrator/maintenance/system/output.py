@@ -111,8 +111,8 @@ def confirmation(
     return "\n".join(lines)
 
 
-def result(work: HostWork, rebooted: Collection[str], took_s: float) -> str:
-    """Return the last lines of a finished run: a line for each node, then the total."""
+def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> str:
+    """Return the last lines of a finished run: a line for each node, then the total. `took_s` is None if unknown."""
     todo = in_order(target for target in work.targets if not target.idle)
     lines = []
     for target in todo:
@@ -128,7 +128,8 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float) -> str:
         lines.append(f"node/{target.name} {', '.join(done) or 'unchanged'}")
     verb = "Updated" if work.replaced or any(target.updates for target in todo) else "Rebooted"
     verb = "Ran the command on" if any(target.command for target in todo) else verb
-    lines.append(f"{verb} {count(len(todo), 'node')} in {elapsed(took_s)}. The health checks passed.")
+    duration = "" if took_s is None else f" in {elapsed(took_s)}"
+    lines.append(f"{verb} {count(len(todo), 'node')}{duration}. The health checks passed.")
     return "\n".join(lines)
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from collections.abc import Sequence
+from typing import Annotated, Any
 
 import typer
 
@@ -14,6 +15,7 @@ from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
 from orchestrator.maintenance.machines.add import command as additions
+from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
 from orchestrator.text import elapsed
 
@@ -63,10 +65,19 @@ def add(
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=f"Cluster {app.cluster_label}: {prepared.text}")
-    nodes = prepared.plan.nodes()
+    table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
+    perform.finish(app, outcome, common.output, "added", table=table)
+
+
+def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
+    """Return the last lines of a resumed run."""
+    return {}, _last_lines(outcome.plan.nodes(), "") if shown else "", 0
+
+
+def _last_lines(nodes: Sequence[str], duration: str) -> str:
     lines = [
         *(f"node/{node} added" for node in nodes),
-        f"Added {count(len(nodes), 'node')} in {elapsed(outcome.took_s)}. All health checks passed.",
+        f"Added {count(len(nodes), 'node')}{duration}. All health checks passed.",
         f"To undo: {suggest.orchestrator('node remove', *nodes)}",
     ]
-    perform.finish(app, outcome, common.output, "added", table="\n".join(lines) if outcome.run else "")
+    return "\n".join(lines)

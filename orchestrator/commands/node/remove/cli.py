@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -27,6 +28,7 @@ from orchestrator.maintenance.findings import findings_text, refuse_unaccepted
 from orchestrator.maintenance.machines.remove import command as removals
 from orchestrator.maintenance.machines.remove.plan import RemoveRequest
 from orchestrator.maintenance.rolling.command import read_safeguards
+from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
 from orchestrator.text import elapsed
 
@@ -99,9 +101,19 @@ def remove(
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label))
+    table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
+    perform.finish(app, outcome, common.output, "removed", table=table)
+
+
+def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
+    """Return the last lines of a resumed run."""
+    return {}, _last_lines(outcome.plan.nodes(), "") if shown else "", 0
+
+
+def _last_lines(nodes: Sequence[str], duration: str) -> str:
     lines = [
-        *(f"node/{name} removed" for name in names),
-        f"Removed {count(len(names), 'node')} in {elapsed(outcome.took_s)}.",
+        *(f"node/{name} removed" for name in nodes),
+        f"Removed {count(len(nodes), 'node')}{duration}.",
         f"To join a host again: {suggest.orchestrator('node add HOST --role ROLE')}",
     ]
-    perform.finish(app, outcome, common.output, "removed", table="\n".join(lines) if outcome.run else "")
+    return "\n".join(lines)

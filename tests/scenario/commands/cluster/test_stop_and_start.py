@@ -3,6 +3,7 @@
 import json
 import re
 import socket
+from dataclasses import replace
 from functools import cache, partial
 
 import pytest
@@ -619,3 +620,13 @@ def test_the_old_flag_names_still_work(run, cluster, operator):
     run(cluster, *START, "--node", "cp-1", "--without", "node-1")
 
     assert cluster.serves()
+
+
+def test_stop_does_not_count_the_leftover_pods_of_a_removed_node(cluster, run):
+    [driver] = [pod for pod in cluster.pods.values() if pod.namespace == "disks"]
+    leftover = replace(driver, name="driver-old", uid="uid-driver-old", node="node-9")
+    cluster.pods[leftover.key] = leftover
+
+    run(cluster, *STOP)
+
+    assert b"node-9" not in cluster.machines["cp-1"].files[RECORD_FILE]
