@@ -18,6 +18,7 @@ from orchestrator.maintenance.packages.sources import DNF
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.scripts import unchained
+from tests.fakes.static_pods import static_pod
 from tests.fakes.time import FakeClock
 from tests.fakes.unfinished import states_answer
 
@@ -118,7 +119,8 @@ class Joining:
 
     def ask(self, name, query, *words):
         if query is LOOK:
-            etcd = f" - --data-dir={self.data_dir}\n"
+            manifest = static_pod("etcd", f"--data-dir={self.data_dir}", mounts=[self.data_dir])
+            etcd = "".join(f" {line}\n" for line in manifest.splitlines())
             return (
                 f"@@component kube-apiserver 1\n Kubernetes {self.versions.get(name, 'v1.36.3')}\n"
                 f"@@manifest /etc/kubernetes/manifests/etcd.yaml\n{etcd}@@arguments\n kubelet\n {self.kubelet_flag}\n"

@@ -22,6 +22,9 @@ spec:
     - --listen-client-urls=https://127.0.0.1:2379,https://{address}:2379
     - --name={name}
     image: registry.k8s.io/etcd:3.6.8-0
+    volumeMounts:
+    - mountPath: /var/lib/etcd
+      name: etcd-data
   volumes:
   - hostPath:
       path: /var/lib/etcd

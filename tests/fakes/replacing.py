@@ -19,6 +19,7 @@ from tests.fakes.services import section
 from tests.fakes.site import FakeHost, FakeSite
 from tests.fakes.site_answers import ID, answer
 from tests.fakes.site_world import SiteWorld
+from tests.fakes.static_pods import static_pod
 
 LOST = "cp-3"
 SCRIPTS = {
@@ -232,7 +233,9 @@ spec:
             found += section("status", text=json.dumps([self.status(up[name], name, local)]))
             found += section("health", text=json.dumps([{"endpoint": local, "health": self.listed[up[name]][2]}]))
         if name != LOST:
-            found += section("manifest", "/etc/kubernetes/manifests/etcd.yaml", text=f"    - --name={name}\n")
+            found += section(
+                "manifest", "/etc/kubernetes/manifests/etcd.yaml", text=static_pod("etcd", f"--name={name}")
+            )
         return found + section("end", text="")
 
 

@@ -164,8 +164,9 @@ def _kept(machine):
     for when, versions, data in machine.kept:
         directory = f"{BACKUPS}/kubeadm-backup-manifests-{when}"
         for name, version in versions.items():
-            tag = version if name == "etcd" else f"v{version}"
-            parts.append(section("manifest", f"{directory}/{name}.yaml", directory, text=f"image: {name}:{tag}"))
+            parts.append(
+                section("manifest", f"{directory}/{name}.yaml", directory, text=machine.manifest(name, version))
+            )
         copy = f"{BACKUPS}/kubeadm-backup-etcd-{when}"
         parts += [section("data", f"{copy}/etcd", copy)] if data else []
     running = [e for e in machine.errands.values() if e.state == "running"]
@@ -332,7 +333,8 @@ def _etcd_host(machine, wanted=""):
     if manifest:
         found += section("manifest", f"{MANIFESTS}/etcd.yaml", text=machine.etcd.manifest())
     if "kube-apiserver" in manifests:
-        found += section("apiserver", text=f"registry.k8s.io/kube-apiserver:v{manifests['kube-apiserver']}")
+        server = machine.manifest("kube-apiserver", manifests["kube-apiserver"])
+        found += section("manifest", f"{MANIFESTS}/kube-apiserver.yaml", text=server)
     found += "".join(section("unit", name, f"{name}.service") for name in STATIC if name in machine.units.binaries)
     if service:
         found += section("directory", machine.data_dir) + section("home", "/usr/local/bin")

@@ -40,6 +40,7 @@ from tests.fakes.site_power import PowerOnHost
 from tests.fakes.site_rebuild import RebuildOnHost
 from tests.fakes.site_signing_keys import SigningKeysOnHost
 from tests.fakes.site_units import UnitsOnHost
+from tests.fakes.static_pods import static_pod
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
 ENDPOINT = "https://api.example.org:6443"
@@ -301,8 +302,8 @@ class FakeMachine:
             "etcd": (f"--data-dir={self.data_dir}",),
         }.get(name, ())
         flags += (f"--emulated-version={self.emulates[name]}",) if self.emulates.get(name) else ()
-        command = "".join(f"    - {word}\n" for word in (name, *flags))
-        return f"kind: Pod\nspec:\n  containers:\n  - command:\n{command}    image: registry.k8s.io/{name}:{tag}"
+        mounts = (self.data_dir,) if name == "etcd" else ()
+        return static_pod(name, *flags, image=f"registry.k8s.io/{name}:{tag}", mounts=mounts).rstrip("\n")
 
     def start_component(self, name):
         """Start the process of a service, or of a static pod if the kubelet runs. It may exit again at once."""

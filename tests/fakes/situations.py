@@ -48,7 +48,7 @@ def at(host, version, *, kubelet=None):
     return replace(
         host,
         manifests={
-            n: m if n == "etcd" else replace(m, image=f"registry.k8s.io/{n}:{version}")
+            n: m if n == "etcd" else replace(m, text=m.text.replace(m.image, f"registry.k8s.io/{n}:{version}"))
             for n, m in host.manifests.items()
         },
         components={n: v if n == "etcd" else version for n, v in host.components.items()},

@@ -1,6 +1,7 @@
 """What a host of a cluster in memory answers to the query for unfinished states."""
 
 from orchestrator.cluster.facts.kubeadm import STATIC
+from tests.fakes.static_pods import static_pod
 
 MANIFESTS = "/etc/kubernetes/manifests"
 
@@ -17,8 +18,8 @@ def states_answer(*, stopped=False, replacing_ca=False, emulates="", files=(), m
         holds: The plans that keep a service down.
         manifests: The components whose manifests are in place.
     """
-    flag = f"    - --emulated-version={emulates}" if emulates else ""
-    parts = [(f"manifest {MANIFESTS}/{name}.yaml", [flag]) for name in manifests]
+    flags = [f"--emulated-version={emulates}"] if emulates else []
+    parts = [(f"manifest {MANIFESTS}/{name}.yaml", static_pod(name, *flags).splitlines()) for name in manifests]
     for name in STATIC:
         own = f"{MANIFESTS}/{name}"
         parts.append((f"stray {name}", [path for path in files if path.startswith(own) and path != f"{own}.yaml"]))

@@ -14,14 +14,14 @@ from typing import Any
 
 import yaml
 
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, Manifest, load_configuration
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, load_configuration
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.kube.versions import Version, minor, parse
 
 FLAG = "emulated-version"
 #: A variable of the API server. It holds the trial's start time, so that kubeadm keeps the time along with the flag.
 SINCE = "ORCHESTRATOR_TRIAL_SINCE"
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
-_SINCE = re.compile(rf"name: {SINCE}\s+value: [\"']?([\w:-]+)")
 _SECTIONS = ("apiServer", "controllerManager", "scheduler")
 #: Source: Kubernetes 1.36, `component-base/compatibility`: `1.36`, or pairs such as `kube=1.36,wardle=1.2`.
 _VALUE = re.compile(r"(?:^|,)(?:kube=)?v?(\d+\.\d+)(?:,|$)")
@@ -40,12 +40,14 @@ def configured_trial(configuration: str) -> Trial | None:
     server = (load_configuration(configuration) or {}).get(_SECTIONS[0])
     arguments = server.get("extraArgs") if isinstance(server, dict) else None
     values = [entry.get("value") for entry in _entries(arguments) if entry.get("name") == FLAG]
-    return _trial(str(values[-1]), _since(configuration)) if values else None
+    variables = server.get("extraEnvs") if isinstance(server, dict) else None
+    since = next((entry.get("value") for entry in _entries(variables) if entry.get("name") == SINCE), "")
+    return _trial(str(values[-1]), str(since)) if values else None
 
 
 def running_trial(manifests: Iterable[Manifest]) -> Trial | None:
     """Return the trial of the first of these manifests that has one."""
-    trials = (_trial(m.flag(FLAG), _since(m.text)) for m in manifests if m.name in CONTROL_PLANE)
+    trials = (_trial(m.flag(FLAG), m.variables.get(SINCE, "")) for m in manifests if m.name in CONTROL_PLANE)
     return next(filter(None, trials), None)
 
 
@@ -58,11 +60,6 @@ def emulated_versions(manifests: Mapping[str, Manifest]) -> dict[str, str]:
 def served_trial(settings: Iterable[Mapping[str, str]]) -> Trial | None:
     """Return the trial of the first API server that has one, from the flags and variables of their pods."""
     return next(filter(None, (_trial(each.get(f"--{FLAG}", ""), each.get(SINCE, "")) for each in settings)), None)
-
-
-def _since(text: str) -> str:
-    match = _SINCE.search(text)
-    return match[1] if match else ""
 
 
 def _trial(value: str, since: str) -> Trial | None:

@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts import kubeadm, packages
-from orchestrator.cluster.facts.kubeadm import Certificate, Manifest
+from orchestrator.cluster.facts.kubeadm import Certificate
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.packages import Package, RepositoryFile
 from orchestrator.cluster.facts.pod_logs import crashes, unreadable_objects
 from orchestrator.cluster.facts.sections import Section, sections
@@ -133,7 +134,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
         packages=packages.parse_installed(text("installed")),
         unfinished=text("unfinished"),
         sources=packages.parse_sources(parts),
-        manifests={m.name: m for s in parts.get("manifest", ()) if (m := kubeadm.parse_manifest(s))},
+        manifests=parse_manifests(parts.get("manifest", ())),
         components={name: _version(version) for name, version in pairs("component").items()},
         services=frozenset(pairs("service")),
         second_manifests=tuple(" ".join(section.words) for section in parts.get("stray", ())),

@@ -2,7 +2,7 @@
 set -u
 for dir in /etc/kubernetes/tmp/kubeadm-backup-manifests-*; do
   for file in "$dir"/*.yaml; do
-    [ -f "$file" ] && { heading manifest "$file" "$dir"; grep 'image:' "$file" | body; }
+    [ -f "$file" ] && { heading manifest "$file" "$dir"; body < "$file"; }
   done
 done
 # Source: kubeadm 1.38, `phases/upgrade/staticpods.go`: copies the files of etcd's data directory. Until 1.37: the

@@ -10,17 +10,17 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from posixpath import join
 from typing import Any
 
 import msgspec
 import yaml
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.sections import Section, sections
+from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.cluster.facts.sections import sections
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
-from orchestrator.kube.versions import Version, parse
+from orchestrator.kube.versions import Version
 
 #: The static pods of a control plane.
 STATIC = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -43,71 +43,11 @@ _REPLACED = re.compile(
     r'^\[upgrade/staticpods\] Moving new manifest to "([^"]+)" and backing up old manifest to "([^"]+)"'
 )
 _RECOVERED = "kubeadm has tried to recover everything into the earlier state"
-_NAME = re.compile(r"([^/]+)\.yaml$")
-_IMAGE = re.compile(r"^\s*(?:- )?image: \"?([^\s\"]+)", re.MULTILINE)
 #: Source: kubeadm 1.36, `CreateTimestampDir`.
 _TIMESTAMP = re.compile(r"(\d{4}-\d\d)-(\d\d)-(\d\d)-(\d\d)-(\d\d)$")
 
 
-# ---- manifests and their backups -------------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True, slots=True)
-class Manifest:
-    """The manifest of a static pod."""
-
-    name: str  # the file name without its extension, such as `kube-apiserver`
-    image: str  # the image of the first container
-    text: str
-
-    @property
-    def version(self) -> Version | None:
-        """The version in the image's tag."""
-        return parse(self.image.rpartition(":")[2])
-
-    def flag(self, name: str) -> str:
-        """Return the value of a flag of the command, or ""."""
-        match = re.search(rf"^\s*- \"?--{re.escape(name)}=([^\s\"]*)", self.text, re.MULTILINE)
-        return match[1] if match else ""
-
-    @property
-    def data_dir(self) -> str:
-        """The directory on the host with etcd's data; "" if this is not a manifest of kubeadm's etcd."""
-        return host_path(self.flag("data-dir"), host_mounts(self.text, "etcd"))
-
-
-def host_mounts(text: str, program: str) -> tuple[tuple[str, str], ...]:
-    """Return the mount paths of a static pod's container with their paths on the host, longest first."""
-    # Source: Kubernetes' API, core/v1, VolumeMount and HostPathVolumeSource; kubeadm's `extraVolumes`.
-    try:
-        spec = yaml.safe_load(text)["spec"]
-        volumes = {v["name"]: v["hostPath"]["path"] for v in spec["volumes"] if "hostPath" in v}
-        server = next(c for c in spec["containers"] if str(c["command"][0]).endswith(program))
-        mounts = [m for m in server["volumeMounts"] if m["name"] in volumes]
-        paths = {m["mountPath"].rstrip("/"): join(volumes[m["name"]], m.get("subPath", "")) for m in mounts}
-    except (yaml.YAMLError, LookupError, TypeError, AttributeError, StopIteration):
-        return ()
-    return tuple((inner, paths[inner].rstrip("/")) for inner in sorted(paths, key=len, reverse=True))
-
-
-def host_path(path: str, mounts: Iterable[tuple[str, str]]) -> str:
-    """Return the path on the host of a path in a container."""
-    for inner, outer in mounts:
-        if path == inner or path.startswith(f"{inner}/"):
-            return outer + path.removeprefix(inner)
-    return path
-
-
-def parse_manifest(section: Section) -> Manifest | None:
-    """Parse a manifest from a section with its path; None if the file is not a manifest."""
-    name = _NAME.search(section.words[0])
-    return Manifest(name[1], image_in(section.text), section.text) if name else None
-
-
-def image_in(manifest: str) -> str:
-    """Return the first image in the text of a manifest, or ""."""
-    match = _IMAGE.search(manifest)
-    return match[1] if match else ""
+# ---- backups of manifests --------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,8 +69,8 @@ def parse_kept(answer: str) -> tuple[KubeadmBackup, ...]:
     parts = sections(answer)
     directories: dict[str, dict[str, Version]] = {}
     for section in parts.get("manifest", ()):
-        manifest = parse_manifest(section)
-        if manifest and manifest.version:
+        manifest = Manifest(section.words[0], section.text)
+        if manifest.version:
             directories.setdefault(section.words[1], {})[manifest.name] = replace(manifest.version, vendor="")
     data = {_moment(section.words[1]): section.words[0] for section in parts.get("data", ())}
 

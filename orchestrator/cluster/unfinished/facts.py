@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, running_trial
-from orchestrator.cluster.facts.kubeadm import parse_manifest
+from orchestrator.cluster.facts.manifest import parse_manifests
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.kube.versions import minor
@@ -101,7 +101,7 @@ def on_trial(trial: Trial) -> Unfinished:
 def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     """Parse a host's answer to `STATES`."""
     parts = sections(answer)
-    manifests = [manifest for section in parts.get("manifest", ()) if (manifest := parse_manifest(section))]
+    manifests = parse_manifests(parts.get("manifest", ())).values()
     in_place = {manifest.name for manifest in manifests}
     plans = set(_HOLD.findall(parts.text("holds")))
     # Someone may have copied a manifest back manually. The run's copy then stops nothing.

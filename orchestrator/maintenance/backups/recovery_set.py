@@ -15,10 +15,8 @@ import msgspec
 import yaml
 
 from orchestrator import suggest
-from orchestrator.cluster.facts import kubeadm
-from orchestrator.cluster.facts.kubeadm import Manifest
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.cluster.facts.sections import Section
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable, Refused
 
@@ -57,8 +55,6 @@ KUBELET = (
     "/etc/default/kubelet", "/etc/sysconfig/kubelet",
 )  # fmt: skip
 
-#: A flag with a path, in a list of YAML or JSON: as `--flag=/path`, or as two items.
-_FILE = re.compile(r"""^\s*(?:- )?["']?--([a-z-]+)(?:=|["',]*\n\s*(?:- )?["']?)(/[^\s"']+)""", re.MULTILINE)
 #: Flags whose file the API server needs to start, or to read what is stored.
 _REQUIRED = re.compile(r"(-config|-config-file|-policy-file|-auth-file|-provider-config)$")
 #: Characters that sed(1) needs escaped, and what may follow a path in YAML or JSON.
@@ -184,8 +180,8 @@ def _in_certificate_directory(paths: Iterable[str], texts: Mapping[str, str]) ->
 
 def referenced_files(text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
     """Return each flag in a component's manifest that refers to a file, and the path of the file on the host."""
-    mounts = kubeadm.host_mounts(text, component)
-    return tuple((flag, kubeadm.host_path(path, mounts)) for flag, path in _FILE.findall(text))
+    manifest = Manifest(component, text)
+    return tuple((flag, manifest.host_path(path) or path) for flag, path in manifest.flags if path.startswith("/"))
 
 
 def encryption_config_path(text: str) -> str:
@@ -197,7 +193,7 @@ def kms_socket_script(text: str) -> str:
     """Return a script for sed(1) that replaces the sockets of KMS plugins with their paths on the host."""
     # Replaced sockets are marked until the end: a path of the host may also be a mount path in the container.
     lines = []
-    for inner, outer in kubeadm.host_mounts(text, "kube-apiserver"):
+    for inner, outer in Manifest("kube-apiserver", text).mounts:
         one, other = (_SPECIAL.sub(r"\\\g<0>", path) for path in (inner, outer))
         lines.append(f"s#unix://*{one}{_PATH_ENDS}#unix:@{other}\\1#g")
     return "".join(f"{line}\n" for line in [*lines, "s#unix:@#unix://#g"])
@@ -229,10 +225,9 @@ def kubelet_unit_warning(info: RecoverySetInfo) -> str:
 
 
 def _manifests(texts: Mapping[str, str]) -> dict[str, Manifest]:
-    """Parse the static pods. Those that cannot be parsed are left out."""
+    """Return the static pods that the set contains."""
     paths = {name: f"{MANIFESTS}/{name}.yaml" for name in _PROGRAMS}
-    parsed = {name: kubeadm.parse_manifest(Section((p,), texts[p])) for name, p in paths.items() if p in texts}
-    return {name: manifest for name, manifest in parsed.items() if manifest is not None}
+    return {name: Manifest(path, texts[path]) for name, path in paths.items() if path in texts}
 
 
 def _cluster_configuration(text: str) -> tuple[str, str, str]:
@@ -250,12 +245,9 @@ def _cluster_configuration(text: str) -> tuple[str, str, str]:
 
 
 def _data_directory(etcd: Manifest) -> str:
-    """Return the host's path of the volume `etcd-data`. Source: kubeadm's manifest."""
-    try:
-        volumes = yaml.safe_load(etcd.text)["spec"]["volumes"]
-        return str(next(v["hostPath"]["path"] for v in volumes if v["name"] == "etcd-data"))
-    except (yaml.YAMLError, StopIteration, KeyError, TypeError) as err:
-        raise FactUnreadable("etcd.yaml specifies no data directory", remedy="use another set") from err
+    if not etcd.data_dir:
+        raise FactUnreadable("etcd.yaml specifies no data directory", remedy="use another set")
+    return etcd.data_dir
 
 
 def _first_match(pattern: re.Pattern[str], text: str) -> str:

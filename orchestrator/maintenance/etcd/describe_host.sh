@@ -42,10 +42,9 @@ unit() { heading unit "$1" "$2"; holds "$2" | body; }
 ask servers echo "$servers"
 ask prefix server etcd-prefix
 authority=$pki/ca.crt
-if static kube-apiserver || [ -f "$server_manifest" ]; then
-  ask apiserver image_in "$server_manifest"
-  ask trial sed -n -e /--emulated-version/p -e '/ORCHESTRATOR_TRIAL_SINCE/{N;p;}' "$server_manifest"
-else
+if [ -f "$server_manifest" ]; then
+  heading manifest "$pods/kube-apiserver.yaml"; body < "$server_manifest"
+elif ! static kube-apiserver; then
   for name in kube-apiserver kube-controller-manager kube-scheduler; do
     found=$(server_unit "$name")
     if [ -n "$found" ]; then unit "$name" "$found"; elif [ -n "$(services "$name")" ]; then heading loose "$name"; fi

@@ -9,10 +9,9 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from orchestrator import suggest
-from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.emulation import Trial, running_trial
 from orchestrator.cluster.facts.host import Disk
-from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import Refused
 from orchestrator.kube.expiry import of_certificate
@@ -23,8 +22,6 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberHash,
 from orchestrator.text import names
 
 _VERSION = re.compile(r"etcd Version: (\S+)")
-#: A flag in a manifest.
-_FLAG = re.compile(r"^\s*- \"?--([a-z-]+)=([^\s\"]*)", re.MULTILINE)
 _METRIC = re.compile(r"^(\w+)(?:\{[^}]*\})? ([0-9.e+-]+)$", re.MULTILINE)
 _ADDRESS = re.compile(r"://(\[[^]]+\]|[^:/,]+)")
 #: Addresses that are valid on every host.
@@ -256,7 +253,9 @@ def parse_host(node: str, answer: str) -> EtcdHost:
     """Parse the output of `ETCD_HOST`."""
     parts = sections(answer)
     text = parts.text
-    manifest = kubeadm.parse_manifest(parts["manifest"][0]) if "manifest" in parts else None
+    manifests = parse_manifests(parts.get("manifest", ()))
+    server = manifests.get("kube-apiserver")
+    manifest = manifests.get("etcd")
     units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
     given = text("process") or text("configured")
     flags = dict(line.split("=", 1) for line in given.splitlines() if "=" in line)
@@ -265,7 +264,7 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         node=node,
         how="stopped" if manifest or "etcd" in units else "",
         version=(_VERSION.search(text("version")) or ["", ""])[1],
-        flags=dict(_FLAG.findall(manifest.text)) if manifest else flags,
+        flags=dict(manifest.flags) if manifest else flags,
         tools=tools,
         prefix=text("prefix"),
         units=units,
@@ -274,7 +273,7 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         service=_service(units["etcd"], parts) if "etcd" in units else None,
         manifest=manifest,
         servers=text("servers"),
-        kubernetes=parse(text("apiserver").rpartition(":")[2] or text("release").rpartition(" ")[2]),
+        kubernetes=server.version if server else parse(text("release").rpartition(" ")[2]),
         ca_sha256=(text("authority").split() or [""])[0],
         place=_place(parts["data"][0]) if "data" in parts else None,
         health="not running",
@@ -282,7 +281,7 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_expires=of_certificate(text("certificate").encode()),
         certificate_names=_certificate_names(text("certificate")),
-        trial=running_trial([Manifest("kube-apiserver", "", text("trial"))]),
+        trial=running_trial(manifests.values()),
         addresses=tuple(_OWN.findall(text("addresses"))),
     )
     if "process" not in parts:

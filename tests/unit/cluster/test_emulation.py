@@ -10,8 +10,9 @@ from orchestrator.cluster.facts.emulation import (
     served_trial,
     with_emulation,
 )
-from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.kube.versions import parse
+from tests.fakes.static_pods import static_pod
 
 #: As kubeadm 1.33 wrote it, with more values that YAML could take for something else.
 WRITTEN = """\
@@ -77,7 +78,7 @@ def test_the_older_format_has_a_mapping_of_flags_and_no_start():
     [("1.33", "1.33"), ("kube=1.33", "1.33"), ("wardle=1.2,kube=1.33", "1.33"), ("wardle=1.2", ""), ("soon", "")],
 )
 def test_the_flag_is_read_as_kubernetes_reads_it(value, emulated):
-    manifest = Manifest("kube-scheduler", "", f"    - --emulated-version={value}\n")
+    manifest = Manifest("kube-scheduler", static_pod("kube-scheduler", f"--emulated-version={value}"))
 
     assert emulated_versions({"kube-scheduler": manifest, "etcd": manifest}) == {"kube-scheduler": emulated}
 

@@ -5,12 +5,14 @@ import pytest
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts import host, kubeadm, packages
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import Manifest, PreflightError
+from orchestrator.cluster.facts.kubeadm import PreflightError
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.packages import SWITCHED_OFF
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
+from tests.fakes.static_pods import static_pod
 
 FACTS = CHECKOUT / "tests/facts/hosts"
 V136 = parse("v1.36.3")
@@ -139,7 +141,7 @@ def test_trouble_on_a_host_is_found():
     assert (found.swap, found.cgroup) == (True, "v2")
     assert found.components == {"kube-apiserver": None}
     assert found.sources == ()
-    assert found.manifests == {"kube-apiserver": Manifest("kube-apiserver", "", "spec:")}
+    assert found.manifests == {"kube-apiserver": Manifest("/etc/kubernetes/manifests/kube-apiserver.yaml", "spec:")}
     assert (found.control_plane, found.server) == (True, None)
 
 
@@ -166,20 +168,11 @@ def test_what_commands_left_on_a_host_is_known_by_plan():
 def test_an_api_server_is_as_old_as_the_older_one_of_its_manifest_and_its_process(manifest, process, server):
     found = HostFacts(
         "n",
-        manifests={"kube-apiserver": Manifest("kube-apiserver", f"k8s/kube-apiserver:{manifest}", "")},
+        manifests={"kube-apiserver": Manifest("kube-apiserver", static_pod("server", image=f"k8s/server:{manifest}"))},
         components={"kube-apiserver": parse(process) if process else None},
     )
 
     assert found.server == (parse(server) if server else None)
-
-
-@pytest.mark.parametrize(
-    "line", ['- "--feature-gates=A=true"', "- --feature-gates=A=true", '   - "--feature-gates=A=true"']
-)
-def test_a_flag_is_found_however_it_is_quoted(line):
-    manifest = Manifest("x", "x:1", f"  - kube-apiserver\n  {line}\n  - --not-feature-gates=B=true\n")
-
-    assert manifest.flag("feature-gates") == "A=true"
 
 
 @pytest.mark.parametrize(

@@ -5,18 +5,26 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.cluster.facts.host import HostFacts, parse_at_work, parse_connections
-from orchestrator.cluster.facts.kubeadm import Manifest, parse_kept
+from orchestrator.cluster.facts.kubeadm import parse_kept
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.packages import Package
 from orchestrator.kube.versions import parse
+from tests.fakes.static_pods import static_pod
 
 TMP = "/etc/kubernetes/tmp"
-SERVER = "- kube-apiserver\n    - --advertise-address=10.0.0.1\n"
+SERVER = static_pod("kube-apiserver", "--advertise-address=10.0.0.1")
 ANSWER = f"""@@manifest {TMP}/kubeadm-backup-manifests-2026-11-24-10-10-51/etcd.yaml {TMP}/kubeadm-backup-manifests-2026-11-24-10-10-51
-     image: registry.k8s.io/etcd:3.6.8-0
+ spec:
+   containers:
+   - image: registry.k8s.io/etcd:3.6.8-0
 @@manifest {TMP}/kubeadm-backup-manifests-2026-11-24-10-10-51/kube-apiserver.yaml {TMP}/kubeadm-backup-manifests-2026-11-24-10-10-51
-     image: registry.k8s.io/kube-apiserver:v1.36.3
+ spec:
+   containers:
+   - image: registry.k8s.io/kube-apiserver:v1.36.3
 @@manifest {TMP}/kubeadm-backup-manifests-2026-05-01-09-00-00/kube-scheduler.yaml {TMP}/kubeadm-backup-manifests-2026-05-01-09-00-00
-     image: registry.k8s.io/kube-scheduler:v1.35.4
+ spec:
+   containers:
+   - image: registry.k8s.io/kube-scheduler:v1.35.4
 @@manifest {TMP}/kubeadm-backup-manifests-2026-05-01-09-00-00/odd.yaml {TMP}/kubeadm-backup-manifests-2026-05-01-09-00-00
      no picture
 @@data {TMP}/kubeadm-backup-etcd-2026-11-24-10-10-51/etcd {TMP}/kubeadm-backup-etcd-2026-11-24-10-10-51
@@ -43,7 +51,7 @@ def test_data_copy_may_be_a_second_newer_than_its_manifests(second, name):
 
 
 def test_an_upgrade_that_changed_etcd_only_has_no_version_of_kubernetes():
-    [only] = parse_kept(f"@@manifest {TMP}/b-1/etcd.yaml {TMP}/b-1\n image: etcd:3.6.8-0\n@@end\n")
+    [only] = parse_kept(f"@@manifest {TMP}/b-1/etcd.yaml {TMP}/b-1\n spec: {{containers: [image: etcd:3.6.8-0]}}\n")
 
     assert only.version is None
 
@@ -63,7 +71,7 @@ def test_no_backups_give_an_empty_result():
     ],
 )
 def test_a_kubelet_asks_its_own_api_server_or_the_clusters_endpoint(asks, itself):
-    manifest = Manifest("kube-apiserver", "kube-apiserver:v1.36.3", SERVER)
+    manifest = Manifest("kube-apiserver", SERVER)
 
     assert HostFacts("cp-1", api_server=asks, manifests={"kube-apiserver": manifest}).uses_own_api_server is itself
     assert not HostFacts("worker-1", api_server=asks).uses_own_api_server

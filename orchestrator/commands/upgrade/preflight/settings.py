@@ -11,7 +11,8 @@ import yaml
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, Manifest
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature, flag_name
@@ -207,8 +208,8 @@ def _switches(arguments: Iterable[str], flag: str) -> dict[str, bool]:
 
 
 def _arguments(manifest: Manifest | None) -> list[str]:
-    """Return a static pod's flags: kubeadm writes one per line."""
-    return re.findall(r"^\s*- [\"']?(--[^\s\"']+)", manifest.text if manifest else "", re.MULTILINE)
+    """Return a static pod's flags, each as `--NAME=VALUE`."""
+    return [f"--{name}={value}" for name, value in manifest.flags] if manifest else []
 
 
 def _extra_args(arguments: Any) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.backups.decryption import check
@@ -30,7 +30,7 @@ def check_decryption(
         at_risk = any(encryption_config_path(other) != keys for other in others if other)
     if not at_risk or check.ACCEPT in choice.accept:
         return
-    prefix = Manifest(_API_SERVER, "", manifest).flag("etcd-prefix")
+    prefix = Manifest(_API_SERVER, manifest).flag("etcd-prefix")
     try:
         if data:
             with open_verified(Repository(app, (), trailer=False), f"{host.node}:{data}/member/snap/db") as copy:

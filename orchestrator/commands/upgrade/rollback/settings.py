@@ -11,7 +11,8 @@ from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
-from orchestrator.cluster.facts.kubeadm import BACKUPS, image_in
+from orchestrator.cluster.facts.kubeadm import BACKUPS
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.rollback import manifests
@@ -77,7 +78,7 @@ class NodeManifests:
 
     def missing_images(self) -> list[str]:
         """Return the images of kubeadm's copies that the host is known not to have."""
-        wanted = (image_in(text) for text in self.copies.values())
+        wanted = (Manifest(name, text).image for name, text in self.copies.items())
         return [image for image in wanted if self.images and image not in self.images]
 
     def after_rollback(self, name: str, *, keep_settings: bool) -> str:

@@ -5,14 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.etcd.preflight.facts import api_check_obstacles, host_obstacles
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from tests.fakes.certificates import DAY_S, Certificates
 from tests.fakes.prerequisites import prerequisites
 from tests.fakes.services import section
 
-STATIC = EtcdHost("cp-1", "stopped", manifest=Manifest("etcd", "", ""), servers="https://127.0.0.1:2379")
+STATIC = EtcdHost("cp-1", "stopped", manifest=Manifest("etcd", ""), servers="https://127.0.0.1:2379")
 REFUSED = "readyz: The connection to the server 198.18.0.11:6443 was refused"
 
 

@@ -3,12 +3,13 @@
 import pytest
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import Manifest
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.preflight import distribution
 from orchestrator.errors import Refused
 from orchestrator.kube.managed import check_kubeadm_upgrades, managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
+from tests.fakes.static_pods import static_pod
 
 
 def node(version="v1.36.3", *, labels=None, image="Debian GNU/Linux 12 (bookworm)", provider_id="", name="n1"):
@@ -23,7 +24,7 @@ def host(name, *, manifests=(), components=(), kubeadm=True, os="Debian GNU/Linu
         name,
         os=os,
         kubeadm=parse("v1.36.3") if kubeadm else None,
-        manifests={m: Manifest(m, f"registry.k8s.io/{m}:v1.36.3", "") for m in manifests},
+        manifests={m: Manifest(m, static_pod(m, image=f"registry.k8s.io/{m}:v1.36.3")) for m in manifests},
         components=dict.fromkeys(components, parse("v1.36.3")),
         **more,
     )

@@ -272,7 +272,9 @@ GB = 2**30
 )
 def test_database_near_its_quota_is_reported(used, quota, flag, severity):
     manifest = plane().manifests["etcd"]
-    manifest = replace(manifest, text=f"{manifest.text}\n    - --quota-backend-bytes={flag}\n")
+    manifest = replace(
+        manifest, text=manifest.text.replace("- etcd\n", f"- etcd\n    - --quota-backend-bytes={flag}\n")
+    )
     host = plane(manifests={**plane().manifests, "etcd": manifest})
     made = situation(host, worker(), etcd=etcd(db_size_bytes=used, quota_bytes=quota, in_use_bytes=300_000_000))
 

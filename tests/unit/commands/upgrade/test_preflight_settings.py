@@ -152,7 +152,7 @@ def test_hint_keeps_the_data_of_every_member(configuration, directories, line):
         ((), "/var/lib/etcd"),
         ((("/var/lib/etcd", "/data"),), "/data"),
         ((("--data-dir=/var/lib/etcd", "--data-dir=/var/lib/etcd/restored"), RESTORED), f"{BACKUP}/restored"),
-        ((("--data-dir", "--other"),), ""),
+        ((("--data-dir=/var/lib/etcd", "--data-dir=/only/in/the/container"),), ""),
     ],
 )
 def test_the_directory_of_etcds_data_on_the_host_follows_from_flag_mount_and_volume(changes, directory):

@@ -38,7 +38,10 @@ OLD_ETCD = "--- /etc/kubernetes/manifests/etcd.yaml without flags\n+++ new manif
 
 
 def flagged(host, flag):
-    manifests = {name: replace(m, text=f"    - {flag}\n{m.text}") for name, m in host.manifests.items()}
+    manifests = {
+        name: replace(m, text=m.text.replace("\n    image: ", f"\n    - {flag}\n    image: "))
+        for name, m in host.manifests.items()
+    }
     return replace(host, manifests=manifests)
 
 

@@ -30,6 +30,7 @@ from orchestrator.maintenance.backups.recovery_set import (
     referenced_files,
 )
 from tests.fakes.recoverysets import CONFIGURATION, ETCD, FLAGS, RUNTIME, SERVER, answer, archive, texts
+from tests.fakes.static_pods import static_pod
 
 ONE, TWO = (NewMember(f"cp-{n}", f"https://198.18.0.1{n}:2380", f"198.18.0.1{n}") for n in (1, 2))
 NODE = {"name": "cp-1", "address": "198.18.0.11"}
@@ -199,9 +200,8 @@ def test_translated_path_is_not_translated_again():
     assert done.stdout == "unix:///opt/keys/s\n"
 
 
-@pytest.mark.parametrize("text", ["{", "[]", "spec: {volumes: [{}]}", "spec: {volumes: [], containers: []}", "spec: a"])
-def test_without_mounts_paths_are_host_paths(text):
-    command = f"{text}\n    - --token-auth-file=/a/b\n"
+def test_without_mounts_paths_are_host_paths():
+    command = static_pod("kube-apiserver", "--token-auth-file=/a/b")
 
     assert referenced_files(command) == (("token-auth-file", "/a/b"),)
 

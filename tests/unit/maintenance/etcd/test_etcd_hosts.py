@@ -324,16 +324,14 @@ def test_a_manifest_names_the_members_that_there_were_when_it_was_written():
 
 
 def test_version_comes_from_the_manifest_if_etcd_is_stopped():
-    manifest = "@@manifest /etc/kubernetes/manifests/etcd.yaml\n image: registry.k8s.io/etcd:3.6.8-0\n@@end\n"
-
-    assert str(parse_host("cp-1", manifest).program) == "v3.6.8-0"
+    assert str(parse_host("cp-1", MANIFEST).program) == "v3.6.8-0"
     assert parse_host("cp-1", "@@end\n").program is None
 
 
 def test_the_version_of_the_api_server_is_that_of_its_manifest():
-    image = "registry.k8s.io/kube-apiserver:v1.36.3"
+    answer = "@@manifest /etc/kubernetes/manifests/kube-apiserver.yaml\n spec: {containers: [image: server:v1.36.3]}\n"
 
-    assert str(parse_host("cp-1", f"@@apiserver\n {image}\n@@end\n").kubernetes) == "v1.36.3"
+    assert str(parse_host("cp-1", answer).kubernetes) == "v1.36.3"
     assert parse_host("cp-1", "@@end\n").kubernetes is None
 
 

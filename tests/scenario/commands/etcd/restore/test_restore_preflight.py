@@ -168,7 +168,7 @@ TRIAL = "apiServer:\n  extraArgs:\n  - {name: emulated-version, value: '1.35'}\n
 )
 def test_kubeadm_keeps_the_running_version_and_trial(desk, version, in_snapshot, emulated):
     for node in OURS if emulated else ():
-        desk.tell(node, "@@servers", section("trial", text=f"    - --emulated-version={emulated}") + "@@servers")
+        desk.tell(node, "- kube-apiserver\n", f"- kube-apiserver\n     - --emulated-version={emulated}\n")
     text, action = store_configuration(desk, version, in_snapshot), KeepKubeadmVersion()
     (planned,) = version_steps(desk)
     cluster, previous = Restored(desk.site, text), {"earlier": {}}

@@ -1,0 +1,189 @@
+"""The manifest of a static pod, as YAML or JSON. This is the only code that parses one. Pure."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any
+
+import yaml
+
+from orchestrator.cluster.facts.sections import Section
+from orchestrator.kube.versions import Version, parse
+
+_LOADER: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+#: etcd also accepts flags with one dash. Source: Go's package `flag`.
+_FLAG = re.compile(r"--?([A-Za-z][^=\s]*)(?:=(.*))?", re.DOTALL)
+#: Source: Kubernetes' API, core/v1, `Container.command`: `$(NAME)` is expanded, and `$$` is an escaped `$`.
+_REFERENCE = re.compile(r"\$\$|\$\(([^)]+)\)")
+#: Source: kubeadm, `phases/etcd/local.go`.
+_DATA_VOLUME = "etcd-data"
+
+
+@dataclass(frozen=True, slots=True)
+class Manifest:
+    """A file that defines a static pod. If the file is not valid, all its settings are empty."""
+
+    path: str  # on the host. The component's name is enough where the place does not matter
+    text: str
+
+    @property
+    def name(self) -> str:
+        """The file name without its extension, such as `kube-apiserver`."""
+        return posixpath.splitext(posixpath.basename(self.path))[0]
+
+    @property
+    def document(self) -> Mapping[str, Any]:
+        """The parsed file. Manifests with the same text share it, so make a deep copy before you change it."""
+        return _load(self.text)
+
+    @property
+    def metadata(self) -> Mapping[str, Any]:
+        """The pod's `metadata`."""
+        return _mapping(self.document.get("metadata"))
+
+    @property
+    def labels(self) -> Mapping[str, Any]:
+        """The pod's labels."""
+        return _mapping(self.metadata.get("labels"))
+
+    @property
+    def spec(self) -> Mapping[str, Any]:
+        """The pod's `spec`."""
+        return _mapping(self.document.get("spec"))
+
+    @property
+    def pod_name(self) -> str:
+        """The pod's name, without the node's name that the kubelet appends."""
+        return str(self.metadata.get("name") or "")
+
+    @property
+    def namespace(self) -> str:
+        """The pod's namespace."""
+        return str(self.metadata.get("namespace") or "default")
+
+    @property
+    def container(self) -> Mapping[str, Any]:
+        """The main container: the one that is named after the pod or the file, or else the first."""
+        containers = _mappings(self.spec.get("containers"))
+        named = [container for container in containers if container.get("name") in (self.pod_name, self.name)]
+        return next(iter(named or containers), {})
+
+    @property
+    def image(self) -> str:
+        """The image of the main container."""
+        return str(self.container.get("image") or "")
+
+    @property
+    def version(self) -> Version | None:
+        """The version in the image's tag."""
+        return parse(self.image.partition("@")[0].rpartition(":")[2])
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables of the main container whose values are in the manifest."""
+        return {str(v.get("name")): str(v["value"]) for v in _mappings(self.container.get("env")) if "value" in v}
+
+    @property
+    def argv(self) -> tuple[str, ...]:
+        """The main container's `command` and `args`, with references to its variables expanded."""
+        variables = self.variables
+
+        def expand(reference: re.Match[str]) -> str:
+            return variables.get(reference[1], reference[0]) if reference[1] else "$"
+
+        words = [*_list(self.container.get("command")), *_list(self.container.get("args"))]
+        return tuple(_REFERENCE.sub(expand, str(word)) for word in words)
+
+    @property
+    def flags(self) -> tuple[tuple[str, str], ...]:
+        """The flags of the main container, as `parse_flags` returns them."""
+        return parse_flags(self.argv)
+
+    def flag(self, name: str) -> str:
+        """Return the value of a flag, or "". If the flag is repeated, the last value applies."""
+        return dict(self.flags).get(name, "")
+
+    @property
+    def host_volumes(self) -> dict[str, str]:
+        """The path on the host of each `hostPath` volume, by the volume's name."""
+        volumes = _mappings(self.spec.get("volumes"))
+        paths = {str(volume.get("name")): _mapping(volume.get("hostPath")).get("path") for volume in volumes}
+        return {name: str(path) for name, path in paths.items() if path}
+
+    @property
+    def mounts(self) -> tuple[tuple[str, str], ...]:
+        """The main container's mount paths with their paths on the host, longest first."""
+        # Source: Kubernetes' API, core/v1, VolumeMount and HostPathVolumeSource; kubeadm's `extraVolumes`.
+        volumes = self.host_volumes
+        paths = {}
+        for mount in _mappings(self.container.get("volumeMounts")):
+            if volume := volumes.get(str(mount.get("name"))):
+                on_host = posixpath.join(volume, str(mount.get("subPath") or ""))
+                paths[str(mount.get("mountPath")).rstrip("/")] = on_host.rstrip("/")
+        return tuple((inner, paths[inner]) for inner in sorted(paths, key=len, reverse=True))
+
+    def host_path(self, path: str) -> str:
+        """Return the path on the host of a path in the main container; "" if no `hostPath` volume contains it."""
+        for inner, outer in self.mounts:
+            if path == inner or path.startswith(f"{inner}/"):
+                return outer + path.removeprefix(inner)
+        return ""
+
+    @property
+    def data_dir(self) -> str:
+        """The directory on the host with etcd's data, which may be a symlink; "" if the manifest does not show one."""
+        # Source: etcd's documentation, "Configuration options": each flag has an environment variable.
+        inner = self.flag("data-dir") or self.variables.get("ETCD_DATA_DIR")
+        path = self.host_path(inner) if inner else self.host_volumes.get(_DATA_VOLUME, "")
+        return posixpath.normpath(path) if path else ""
+
+
+def parse_flags(words: Iterable[str]) -> tuple[tuple[str, str], ...]:
+    """Return the name, without dashes, and the value of each flag, in order. A flag without a value is `true`."""
+    flags: list[tuple[str, str]] = []
+    needs_value = False
+    for word in words:
+        if flag := _FLAG.fullmatch(word):
+            needs_value = flag[2] is None
+            flags.append((flag[1], "true" if needs_value else flag[2]))
+        elif needs_value:
+            flags[-1] = (flags[-1][0], word)
+            needs_value = False
+    return tuple(flags)
+
+
+def parse_manifests(found: Iterable[Section]) -> dict[str, Manifest]:
+    """Return the `.yaml` files among sections whose first word is a path, by name."""
+    manifests = (Manifest(section.words[0], section.text) for section in found)
+    return {manifest.name: manifest for manifest in manifests if manifest.path.endswith(".yaml")}
+
+
+@lru_cache(maxsize=256)
+def _load(text: str) -> Mapping[str, Any]:
+    # Source: kubelet, `pkg/kubelet/config/common.go`, `tryDecodeSinglePod`: a file that begins with `{` is JSON. Of
+    # several YAML documents, only the first counts.
+    try:
+        return _mapping(json.loads(text))
+    except ValueError:
+        pass
+    try:
+        return _mapping(next(yaml.load_all(text, _LOADER), None))
+    except (yaml.YAMLError, ValueError):
+        return {}
+
+
+def _mapping(value: object) -> Mapping[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _list(value: object) -> list[Any]:
+    return value if isinstance(value, list) else []
+
+
+def _mappings(value: object) -> list[Mapping[str, Any]]:
+    return [item for item in _list(value) if isinstance(item, dict)]
