@@ -31,6 +31,7 @@ from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELE
 from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 from tests.fakes.scripts import named, unchained
+from tests.fakes.site_address import AddressOnHost
 from tests.fakes.site_etcd import EtcdOnHost
 from tests.fakes.site_joining import JoiningOnHost
 from tests.fakes.site_own_api import OwnApiOnHost
@@ -223,11 +224,12 @@ class FakeMachine:
         self.start_delay_s, self.crash_log, self.missing_binaries = {}, "", set()
         self.etcd, self.joining, self.pki = EtcdOnHost(self), JoiningOnHost(self), PkiOnHost(self)
         self.power, self.units, self.rebuild = PowerOnHost(self), UnitsOnHost(self), RebuildOnHost(self)
+        self.virtual_ip = AddressOnHost(self)
         self._gone = []
 
     @cached_property
     def parts(self):
-        others = (OwnApiOnHost(self), SigningKeysOnHost(self))
+        others = (self.virtual_ip, OwnApiOnHost(self), SigningKeysOnHost(self))
         return (self.etcd, self.joining, self.pki, self.power, self.units, self.rebuild, *others)
 
     @cached_property

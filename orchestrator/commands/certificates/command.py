@@ -22,6 +22,8 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, FactUnreadable, Refused
 from orchestrator.kube.rancher import K3S, RKE2
+from orchestrator.maintenance.api_address import output as api_address
+from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.quorum import leading_nodes
 from orchestrator.output.text import ago, count
 from orchestrator.text import names
@@ -133,20 +135,27 @@ def plan_rollout(
         service=source.service_address,
         unready=frozenset(n for n, node in found.nodes.items() if found.listed and not node.ready) - locked_out,
     )
+    if restarts_servers and not at_once and len(planes) > 1:
+        rollout = replace(rollout, api_address=find_address(app.reader, planes, app.session.server))
     if restarts_servers:
-        notes.summary.append(_describe_downtime(rollout, stacked="etcd" in source.flags))
+        notes.summary += _describe_downtime(rollout, stacked="etcd" in source.flags)
     return rollout
 
 
-def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> str:
+def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
     servers = len(rollout.servers)
     if rollout.at_once:
-        return "API downtime: already down, so all control plane nodes restart at once"
+        return ["API downtime: already down, so all control plane nodes restart at once"]
     if servers == 1 or (servers == 2 and stacked):
-        return f"API downtime: during each restart, with only {count(servers, 'control plane node')}"
+        return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
+    # The detour also redirects the clients of an address that stays on its node.
+    address = rollout.api_address
+    moves = address is not None and any(map(address.can_hand_over, address.holders))
+    if (moves or not rollout.detour) and (notes := api_address.describe(address, rollout.servers)):
+        return notes
     if not rollout.detour:
-        return "API downtime: none, but requests to a restarting node fail (--no-detour)"
-    return "API downtime: none; clients of a restarting node are redirected (iptables)"
+        return ["API downtime: none, but requests to a restarting node fail (--no-detour)"]
+    return ["API downtime: none; clients of a restarting node are redirected (iptables)"]
 
 
 def can_ask_api(app: Connection, host: HostCertificates) -> bool:

@@ -20,6 +20,8 @@ from orchestrator.commands.certificates.steps import (
     WriteFiles,
 )
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
+from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 RENEW, REPLACE = "certificates-renew", "certificates-replace-ca"
@@ -46,6 +48,7 @@ class Rollout:
     policy: IssuingPolicy = field(default_factory=IssuingPolicy)
     #: Node -> path of a certificate -> the names that it gains.
     added_names: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
 
 
 def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, verify: bool = True) -> Plan:
@@ -138,7 +141,12 @@ def _change_hosts(
 
     def lane(node: str) -> list[Step[Any]]:
         write = replace(files[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
-        return [build.step(node, write, FILES_S), build.step(node, restart(node), RESTART_S)]
+        return [
+            *handover.hand_over(build, node, rollout.api_address),
+            build.step(node, write, FILES_S),
+            build.step(node, restart(node), RESTART_S),
+            *handover.take_back(build, node, rollout.api_address),
+        ]
 
     planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
     for group, most in ((planes, len(planes)), (workers, WORKER_WAVES)):

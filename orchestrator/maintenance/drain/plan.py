@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step, recorded
+from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
 from orchestrator.maintenance.drain.job_steps import AwaitJobs
 from orchestrator.maintenance.drain.moves.steps import EndMoves
@@ -121,6 +122,7 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
     end_drains(build, plan, previous)
+    handover.undo(build, plan, previous)
     started = [step for step in plan.steps_of(Cordon.Params) if step.id in previous]
     steps = (
         build.step(

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from orchestrator.engine.plan import PlanBuilder, Step
+from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.maintenance.drain.plan import await_interrupted, empty_node
 from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers, RejoinBalancers
@@ -47,6 +49,7 @@ class MaintenanceOptions:
     hooks: NodeHooks = NO_HOOKS
     settings: RollSettings = field(default_factory=RollSettings)  # what the user has configured
     safeguards: Safeguards = NO_SAFEGUARDS  # what follows from that for this cluster
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +96,14 @@ class MaintenanceSteps:
             node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, ":drained"
         )
         return [*jobs, before, drain, after]
+
+    def hand_over(self, node: str) -> list[Step[Any]]:
+        """Move the API's virtual IP away from a node whose API server is about to stop."""
+        return handover.hand_over(self.build, node, self.options.api_address)
+
+    def take_back(self, node: str) -> list[Step[Any]]:
+        """Let the node hold the API's virtual IP again. Its API server must be ready."""
+        return handover.take_back(self.build, node, self.options.api_address)
 
     def begin_node(self, node: str) -> list[Step[Any]]:
         """Wait for the user's health checks, then run the hook, which may make them fail: Ceph warns about `noout`."""

@@ -22,6 +22,8 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostUnreachable, Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import leading_hosts, read_members
 from orchestrator.maintenance.findings import Finding
@@ -79,6 +81,7 @@ class PreparedMaintenance:
     strategy: str
     why: str  # why `auto` chose this strategy
     findings: tuple[Finding, ...] = ()  # problems of the hosts and the cluster
+    api_address: ApiAddress | None = None
 
 
 def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None]) -> PreparedMaintenance:
@@ -108,7 +111,11 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
         work = replace(work, replaced={one.old: one.new.name for one in new.replacements})
     at_once = min(workers, options.max_unavailable)
     safeguards = read_safeguards(reader, options.settings, nodes.values(), max_unavailable=at_once)
-    plan = planner.system(work.targets, control_planes, replace(options, safeguards=safeguards), new)
+    address = None
+    if len(control_planes) > 1 and any(target.control_plane and not target.idle for target in work.targets):
+        address = find_address(reader, control_planes, app.session.server)
+    options = replace(options, safeguards=safeguards, api_address=address)
+    plan = planner.system(work.targets, control_planes, options, new)
     stays = [target for target in work.targets if not target.idle and target.name not in work.replaced]
     rebooting = [target.name for target in stays if target.reboot is not False]
     found = check_hosts(app, [target.name for target in stays], options.accept, say, rebooting=rebooting)
@@ -121,7 +128,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     # Installing updates also completes an interrupted installation.
     repaired = {target.name for target in stays if target.updates}
     findings = tuple(f for f in found if f.check != "UnfinishedPackages" or f.where not in repaired)
-    return PreparedMaintenance(plan, work, options.strategy, why, findings)
+    return PreparedMaintenance(plan, work, options.strategy, why, findings, address)
 
 
 def work_of(plan: Plan) -> HostWork:

@@ -8,6 +8,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 from orchestrator.engine.host import format_command
+from orchestrator.maintenance.api_address import output as api_address
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.rolling import safeguards
@@ -98,7 +99,7 @@ def confirmation(
         lines += wrapped(f"{label}: {text}", 2)
     if options.hosts.command:
         lines += _command_lines(options.hosts.command)
-    lines += _downtime(work, last_durations_s) or [_no_downtime(prepared)]
+    lines += _downtime(work, last_durations_s) or _other_downtime(prepared)
     if any(target.updates for target in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
     accepted = _checks(prepared, Severity.ERROR)
@@ -140,11 +141,15 @@ def _command_lines(command: HostCommand) -> list[str]:
     return [*lines, "What the command does cannot be undone."]
 
 
-def _no_downtime(prepared: PreparedMaintenance) -> str:
+def _other_downtime(prepared: PreparedMaintenance) -> list[str]:
+    """Say what clients of the API notice although another API server stays up."""
     planes = prepared.plan.control_planes
     if len(planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
-        return f"The API may be down if the command restarts Kubernetes on {names(planes)}."
-    return "No API downtime is expected."
+        return [f"The API may be down if the command restarts Kubernetes on {names(planes)}."]
+    stopping = [target for target in prepared.work.targets if target.command or target.reboot is not False]
+    reboots = any(target.control_plane and target.reboot is not False for target in stopping)
+    notes = api_address.describe(prepared.api_address, [target.name for target in stopping], reboots=reboots)
+    return [line for note in notes for line in wrapped(note, 2)] or ["No API downtime is expected."]
 
 
 def _checks(prepared: PreparedMaintenance, severity: Severity) -> list[str]:

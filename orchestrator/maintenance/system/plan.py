@@ -196,6 +196,7 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[
     node = host.name
 
     def work(_: Step[Any]) -> Iterator[Step[Any]]:
+        yield from steps.hand_over(node)
         if host.command:
             params = RunHostCommand.Params(
                 argv=host.command.argv, run_timeout_s=host.command.timeout_s, control_planes=steps.control_planes
@@ -208,6 +209,7 @@ def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[
         # The next drain needs a stable API.
         lasting = node in steps.control_planes and node != last
         yield steps.gate(node, "back", *steps.node_checks(node), lasting=lasting)
+        yield from steps.take_back(node)
 
     return steps.out_of_service(node, work)
 

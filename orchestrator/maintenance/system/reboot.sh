@@ -14,9 +14,12 @@ stopped=$(unit_of rke2)
 stopped=${stopped:-kubelet}
 if runs kube-apiserver; then
   systemctl stop "$stopped" # it would start them again
+  # kube-vip needs the API server to release its Lease, and with BGP it only withdraws its route when it exits.
+  terminate process "$(programs kube-vip)"
   stop_component kube-scheduler
   stop_component kube-controller-manager
   release_lease
+  await_stop process "$(programs kube-vip)" "$short_grace_s"
   stop_component kube-apiserver
 elif process=$(process_of kube-apiserver) && [ -n "$process" ]; then
   server=$(unit_of kube-apiserver) leaders="$(unit_of kube-scheduler) $(unit_of kube-controller-manager)"

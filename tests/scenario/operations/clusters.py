@@ -6,6 +6,7 @@ from orchestrator.commands.cluster.facts import RECORD_FILE
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.pki import DAY_S, PKI
 from tests.fakes.resources import CONFIG_MAPS, NAMESPACES, WritableApi, item
+from tests.fakes.site_address import holders, use_virtual_ip
 from tests.scenario.operations.nodes import is_drained, is_in_service
 from tests.scenario.operations.operation import THREE, Operation, killed
 
@@ -21,6 +22,16 @@ def provide_a_host(simulation):
 
 def has_left(name):
     return lambda site: name not in site.nodes and site.spares[name].joining.clean
+
+
+def use_keepalived(simulation):
+    use_virtual_ip(simulation.site, "keepalived")
+
+
+def runs_keepalived_on_the_control_plane_only(site):
+    running = [name for name, machine in (site.machines | site.spares).items() if machine.virtual_ip.runs]
+    [holder] = holders(site)
+    return running == [machine.name for machine in site.planes()] and holder in running
 
 
 def has_new_certificates(site):
@@ -111,6 +122,12 @@ OPERATIONS = {
         lambda site: "cp-1" in site.members.names(),
         killed("node remove cp-1 --yes", after="stop_api_server"),
         site=THREE,
+    ),
+    "removal of the node with the virtual IP": Operation(
+        "node remove cp-1 --yes", runs_keepalived_on_the_control_plane_only, use_keepalived, site=THREE
+    ),
+    "reboot of the node with the virtual IP": Operation(
+        "reboot cp-1 --yes", runs_keepalived_on_the_control_plane_only, use_keepalived, site=THREE
     ),
     "renewal": Operation("certificates renew --yes", has_new_certificates, site=THREE),
     "new CAs": Operation("certificates replace-ca --yes", has_a_new_ca, add_a_deployment, site={"workers": 1}),

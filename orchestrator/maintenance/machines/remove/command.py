@@ -17,6 +17,10 @@ from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostUnreachable, Refused
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.api_address import output as api_address
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.steps import DisableKeepalived
+from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.member_changes import refuse_own_api_server
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, quorum
 from orchestrator.maintenance.etcd.membership import lacks_quorum_after
@@ -74,6 +78,11 @@ def prepare(
             _refuse_second_start(reader, node)
         else:
             _refuse_homeless(reader, node, staying, request, app.clock.wall())
+    if targets and not unreachable:
+        address = find_address(reader, [node.name for node in nodes if node.control_plane], app.session.server)
+        _refuse_last_holder(address, names)
+        warnings += api_address.describe(address, names)
+        request = replace(request, api_address=address)
     ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
     name = runs.plan_name(planner.KIND, app.clock.wall())
     return PreparedRemoval(planner.remove(name, ordered, request), tuple(warnings))
@@ -87,6 +96,8 @@ def summary(plan: Plan, cluster: str) -> str:
     steps = ["Drain the node"] if is_reachable else []
     if members:
         steps.append(f"Remove its etcd member ({', '.join(members)})")
+    if disabled := [step.node for step in plan.steps_of(DisableKeepalived.Params)]:
+        steps.append(f"Disable keepalived ({', '.join(disabled)})")
     if is_reachable:
         steps += ["Clean the host with kubeadm reset", "Delete the Node object"]
     else:
@@ -142,6 +153,26 @@ def _control_planes(
         peers = tuple(url for m in own for url in m.peer_urls)
         targets[node.name] = RemoveTarget(node.name, node.name, peers, tuple(f"{m.id:x}" for m in own))
     return targets, _tolerance(facts, gone) if gone else []
+
+
+def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:
+    """Refuse if no remaining node could hold the API's address."""
+    if address is None:
+        return
+    able = dict.fromkeys((*address.holders, *address.managers))
+    unmanaged = [node for node in address.holders if node in removed and node not in address.managers]
+    if not unmanaged and any(node not in removed for node in able):
+        return
+    if unmanaged:
+        raise Refused(
+            f"{unmanaged[0]} holds the API's address {address.address}, and neither kube-vip nor keepalived moves it",
+            remedy="move that address to another control plane node or a load balancer first",
+        )
+    manager = next(iter(address.managers.values()))
+    raise Refused(
+        f"no remaining node could hold the API's address {address.address}: {manager} only runs on {', '.join(able)}",
+        remedy=f"first set up {manager} for that address on a control plane node that stays",
+    )
 
 
 def _refuse_kubelets_servers(reader: ClusterReader, planes: Sequence[Node], staying: Sequence[str]) -> None:

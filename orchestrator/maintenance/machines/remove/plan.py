@@ -7,6 +7,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.steps import DisableKeepalived
 from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, await_interrupted, end_drains
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, was_unschedulable
 from orchestrator.maintenance.eviction.params import DrainParams
@@ -53,12 +56,21 @@ class RemoveRequest:
     hooks: NodeHooks = NO_HOOKS
     safeguards: Safeguards = NO_SAFEGUARDS
     cordon_first: bool = True  # so that no pod moves to a node that is removed next
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
 
 
 def remove_steps(
-    build: PlanBuilder, target: RemoveTarget, request: RemoveRequest, *, cordoned: bool = False
+    build: PlanBuilder,
+    target: RemoveTarget,
+    request: RemoveRequest,
+    *,
+    cordoned: bool = False,
+    leaving: Sequence[str] = (),
 ) -> Iterator[Step[Any]]:
-    """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name."""
+    """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name.
+
+    `leaving` are all the nodes that the plan removes.
+    """
     # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
@@ -75,13 +87,20 @@ def remove_steps(
         drained = build.latest(name, DrainParams)
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
         yield from await_interrupted(build, name, request.flags, cordoned=True)
+        yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
+    # keepalived goes right after the first step that cannot be undone.
+    has_keepalived = request.api_address is not None and name in request.api_address.configured
     if target.ids:
         leave = LeaveEtcd.Params(
             member=target.member, peers=target.peers, old=target.ids, unreachable=not target.answers, takes_out=True
         )
         yield build.step(name, leave, MEMBER_S)
+        if has_keepalived:
+            yield build.step(name, DisableKeepalived.Params(), FILE_S)
     if target.answers:
         yield build.step(name, ResetHost.Params(drained=drained, takes_out=True), RESET_S)
+        if has_keepalived and not target.ids:
+            yield build.step(name, DisableKeepalived.Params(), FILE_S)
         yield build.step(name, TidyHost.Params(), FILE_S)
     # The host's address is in the Node object, so a hook on the node cannot come after its deletion.
     after = request.hooks.after_steps(build, name)
@@ -96,9 +115,9 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
     reachable = [target.name for target in targets if target.answers]
     if request.cordon_first and reachable:
         build.wave(*([_cordon(build, node, request)] for node in reachable))
-    for target in targets:
-        build.wave(remove_steps(build, target, request, cordoned=request.cordon_first))
     names = [target.name for target in targets]
+    for target in targets:
+        build.wave(remove_steps(build, target, request, cordoned=request.cordon_first, leaving=names))
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
 
@@ -119,6 +138,7 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
                 old=leaving[node].old if node in leaving else (),
                 reset=resets.get(node, ""),
                 halted=node in leaving and not leaving[node].unreachable,
+                keepalived=node in handover.paused_nodes(plan, previous),
             ),
             PATCH_TIMEOUT_S,
         )

@@ -20,6 +20,8 @@ from orchestrator.engine.host import check_result
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.api_address.steps import start_keepalived
+from orchestrator.maintenance.api_address.survey import read_addresses
 from orchestrator.maintenance.etcd.member_changes import (
     ETCDCTL,
     MemberListFacts,
@@ -253,10 +255,12 @@ class ReturnNode(Converge):
         old: tuple[str, ...] = ()
         reset: str = ""
         halted: bool = False  # the run may have stopped the kubelet
+        keepalived: bool = False  # the run may have stopped keepalived
 
     class Facts(CordonFacts, frozen=True, kw_only=True):
         lost: str = ""  # what the run has irreversibly removed
         halted: bool = False  # the run has stopped the kubelet
+        paused: bool = False  # the run has stopped keepalived
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -266,7 +270,8 @@ class ReturnNode(Converge):
         if lost := _lost_part(reader, step):
             return self.Facts(lost=lost)
         halted = step.params.halted and "halted" in sections(reader.ask(step.node, LEFT))
-        return self.Facts(**msgspec.structs.asdict(self._cordon.probe(reader, step)), halted=halted)
+        paused = step.params.keepalived and read_addresses(reader, step.node).paused
+        return self.Facts(**msgspec.structs.asdict(self._cordon.probe(reader, step)), halted=halted, paused=paused)
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Leave a partly removed node alone."""
@@ -274,6 +279,8 @@ class ReturnNode(Converge):
             return Done(f"cannot be undone: {facts.lost}")
         if facts.halted:
             return Needed("start the kubelet, which that run stopped")
+        if facts.paused:
+            return Needed("start keepalived, which that run stopped")
         return self._cordon.decide(facts, step.read(RestoreScheduling.Params), previous)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -281,6 +288,10 @@ class ReturnNode(Converge):
             run.guard()
             remedy = f"check `journalctl -u kubelet` on {step.node}"
             run_command(writer, step.node, START_KUBELET, timeout_s=60.0, remedy=remedy)
+            facts = self.probe(writer, step)
+        if facts.paused:
+            run.guard()
+            start_keepalived(writer, step.node)
             facts = self.probe(writer, step)
         if isinstance(self.decide(facts, step, {}), Needed):
             self._cordon.apply(writer, step, facts, run)

@@ -1,0 +1,29 @@
+# $@ URLs of the API, besides the one in admin.conf
+# keepalived's configuration and kube-vip's environment may contain passwords, so only parts of them are printed.
+. ./cluster/facts/frame.sh
+. ./cluster/facts/kubeconfig.sh
+. ./cluster/facts/processes.sh
+. ./maintenance/api_address/keepalived.sh
+set -u
+resolve() { getent ahosts "$1" | cut -d ' ' -f 1 | sort -u; }
+for url in "$(kubeconfig_value /etc/kubernetes/admin.conf server)" "$@"; do
+  [ -n "$url" ] || continue
+  name=${url#*://}; name=${name%%/*}
+  case $name in \[*) name=${name#?}; name=${name%]*} ;; *) name=${name%:*} ;; esac
+  heading endpoint "$url" "$name"; resolve "$name" 2> /dev/null | body
+done
+ask addresses ip -o address show
+for process in $(programs kube-vip); do
+  heading kube-vip
+  { lines_of "$process" environ; for flag in address vip; do echo "address=$(argument "$process" "$flag")"; done; } |
+    grep -E '^(vip_)?address=.' | body
+done
+ask unit systemctl is-active keepalived
+ask enabled systemctl is-enabled keepalived
+! has_timer 2> /dev/null || heading timer
+[ -z "$(programs keepalived)" ] || heading keepalived
+# Source: keepalived.conf(5): `#` and `!` begin comments.
+heading keepalived-words
+find -L /etc/keepalived -type f -name '*.conf' -exec cat {} + 2> /dev/null | sed -e 's/[#!].*//' -e '/pass/d' |
+  tr -s ' \t\r{}/' '\n' | grep -E '^([0-9a-fA-F]*[.:][0-9a-fA-F.:]+|nopreempt|track_(script|process|file))$' | body
+heading end

@@ -1,0 +1,117 @@
+"""Which hosts have the API's address, and which can take it over. Pure."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.errors import FactUnreadable
+from orchestrator.shell import script
+
+#: The arguments are URLs of the API.
+ADDRESS = define("api-address", script(__file__, "describe_address.sh"), 30.0)
+
+KEEPALIVED, KUBE_VIP = "keepalived", "kube-vip"
+#: The kubelet would restart it at once, and it would take the address back. So it cannot be asked to hand over.
+KEEPALIVED_POD = "a keepalived pod"
+_HTTPS_PORT = 443
+
+
+@dataclass(frozen=True, slots=True)
+class HostAddresses:
+    """What one host knows about the API's address."""
+
+    endpoints: Mapping[str, int]  # IP address of the API -> its port
+    own: frozenset[str]  # the addresses on its interfaces
+    managers: Mapping[str, str]  # address -> the program that would put it on this host
+    configured: frozenset[str]  # the addresses in keepalived's configuration, even if keepalived is stopped
+    keepalived_runs: bool  # as a service
+    enabled: bool  # keepalived starts at a boot
+    paused: bool  # this program has stopped keepalived, and a timer will start it
+    #: keepalived would take the address after a boot, whether or not the API server is up.
+    takes_blindly: bool
+
+
+def parse_addresses(node: str, answer: str) -> HostAddresses:
+    """Parse the answer to `ADDRESS`."""
+    parts = sections(answer)
+    if "end" not in parts:
+        raise FactUnreadable(f"{node}: cannot read its addresses", remedy=suggest.orchestrator("hosts check", node))
+    endpoints: dict[str, int] = {}
+    resolved: dict[str, frozenset[str]] = {}
+    for section in parts.get("endpoint", ()):
+        url, name = section.words[0], section.words[-1]
+        port = re.search(r":(\d+)(/|$)", url)
+        resolved[name] = _addresses([name, *section.text.split()])
+        for address in sorted(resolved[name]):
+            endpoints.setdefault(address, int(port[1]) if port else _HTTPS_PORT)
+
+    words = parts.text("keepalived-words").split()
+    configured = _addresses(words)
+    runs, paused = parts.text("unit") == "active", "timer" in parts
+    managers = {}
+    if runs or paused:
+        managers = dict.fromkeys(configured, KEEPALIVED)
+    elif "keepalived" in parts:
+        managers = dict.fromkeys(configured, KEEPALIVED_POD)
+    # Source: kube-vip 1.2, `config_envvar.go`: `address` may be a DNS name, and `vip_address` is the older variable.
+    for section in parts.get("kube-vip", ()):
+        for value in re.findall(r"[=,]([^,\s]+)", section.text):
+            managers |= dict.fromkeys(resolved.get(value) or _addresses([value]), KUBE_VIP)
+
+    own = _addresses(re.findall(r" inet6? ([^/\s]+)", parts.text("addresses")))
+    is_careful = any(word == "nopreempt" or word.startswith("track_") for word in words)
+    enabled = parts.text("enabled") == "enabled"
+    return HostAddresses(endpoints, own, managers, configured, runs, enabled, paused, takes_blindly=not is_careful)
+
+
+def _addresses(words: Iterable[str]) -> frozenset[str]:
+    """Return the words that are IP addresses, in their standard form. Every host has the loopback addresses."""
+    found = set()
+    for word in words:
+        try:
+            address = ipaddress.ip_address(word)
+        except ValueError:
+            continue
+        if not address.is_loopback:
+            found.add(str(address))
+    return frozenset(found)
+
+
+@dataclass(frozen=True, slots=True)
+class ApiAddress:
+    """An address of the API that is on the control plane nodes themselves, and not on a load balancer."""
+
+    address: str
+    port: int
+    holders: tuple[str, ...]  # the nodes that have it now
+    managers: Mapping[str, str]  # node -> the program that would put the address there
+    configured: tuple[str, ...] = ()  # the nodes whose keepalived has the address, even if it is stopped
+    blind: tuple[str, ...] = ()  # the nodes whose keepalived may take it before their API server is up
+
+    def successors(self, node: str) -> tuple[str, ...]:
+        """Return the other nodes that can hold the address."""
+        return tuple(other for other in self.managers if other != node)
+
+    def can_hand_over(self, node: str) -> bool:
+        """Return whether the node can be made to pass the address on."""
+        return self.managers.get(node) in (KEEPALIVED, KUBE_VIP) and bool(self.successors(node))
+
+
+def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
+    """Return the API's address if these control plane nodes provide it. A managed address takes precedence."""
+    found = []
+    for address, port in {a: port for host in hosts.values() for a, port in host.endpoints.items()}.items():
+        holders = tuple(node for node, host in hosts.items() if address in host.own)
+        managers = {node: host.managers[address] for node, host in hosts.items() if address in host.managers}
+        # Some installers point each admin.conf at its own node. That is not a shared address.
+        is_shared = len(hosts) > 1 and all(address in host.endpoints for host in hosts.values())
+        if managers or (holders and is_shared):
+            configured = tuple(node for node, host in hosts.items() if address in host.configured)
+            blind = tuple(node for node in configured if node in managers and hosts[node].takes_blindly)
+            found.append(ApiAddress(address, port, holders, managers, configured, blind))
+    return max(found, key=lambda each: bool(each.managers), default=None)

@@ -1,0 +1,34 @@
+"""What a confirmation says about the API's address."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.text import names
+
+
+def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: bool = False) -> list[str]:
+    """Return what happens to the address while the API servers of these nodes stop; nothing if it is not affected."""
+    if address is None:
+        return []
+    holders = [node for node in address.holders if node in stopping]
+    lines = []
+    if len(address.holders) > 1 and holders:
+        lines.append(f"API downtime: requests to {address.address} may fail until routers stop using a node.")
+    elif holders and address.can_hand_over(holders[0]):
+        lines.append(
+            f"The API's address {address.address} moves away from {holders[0]} first "
+            f"({address.managers[holders[0]]}); its clients reconnect within seconds."
+        )
+    elif holders and address.successors(holders[0]):
+        lines.append(f"API downtime: until {address.address} moves away from {holders[0]}, which cannot hand it over.")
+    elif holders:
+        lines.append(f"API downtime: while {holders[0]} is down, because no other node can hold {address.address}.")
+    blind = [node for node in address.blind if node in stopping]
+    if reboots and blind:
+        lines.append(
+            f"API downtime: possible after the boot of {names(blind)}, where keepalived may take "
+            f"{address.address} before the API server is up. It has no track_script."
+        )
+    return lines

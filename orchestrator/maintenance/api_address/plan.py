@@ -1,0 +1,47 @@
+"""The steps around the stop of an API server whose node may hold the API's address. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.api_address.facts import KEEPALIVED, ApiAddress
+from orchestrator.maintenance.api_address.steps import HandOverAddress, StartKeepalived
+
+TIMEOUT_S = 120.0
+
+
+def hand_over(
+    build: PlanBuilder, node: str, address: ApiAddress | None, *, leaving: Collection[str] = ()
+) -> list[Step[Any]]:
+    """Return the step that goes before the node's API server stops. `leaving` are the nodes that the plan removes."""
+    if address is None or not address.can_hand_over(node):
+        return []
+    params = HandOverAddress.Params(
+        virtual_ip=address.address,
+        port=address.port,
+        manager=address.managers[node],
+        successors=tuple(other for other in address.successors(node) if other not in leaving),
+        required=bool(leaving),
+    )
+    return [build.step(node, params, TIMEOUT_S)]
+
+
+def take_back(build: PlanBuilder, node: str, address: ApiAddress | None) -> list[Step[Any]]:
+    """Return the step that follows once the API server is ready again. kube-vip needs none: the kubelet restarts it."""
+    if address is None or not address.can_hand_over(node) or address.managers[node] != KEEPALIVED:
+        return []
+    return [build.step(node, StartKeepalived.Params(), TIMEOUT_S)]
+
+
+def paused_nodes(plan: Plan, previous: Previous) -> list[str]:
+    """Return the nodes on which a run may have stopped keepalived."""
+    begun = (step for step in plan.steps_of(HandOverAddress.Params) if step.id in previous)
+    return list(dict.fromkeys(step.node for step in begun if step.params.manager == KEEPALIVED))
+
+
+def undo(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
+    """Add a wave that starts keepalived where the run stopped it."""
+    if nodes := paused_nodes(plan, previous):
+        build.wave(*([build.step(node, StartKeepalived.Params(), TIMEOUT_S)] for node in nodes))

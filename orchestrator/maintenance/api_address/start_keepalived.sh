@@ -1,0 +1,2 @@
+. ./maintenance/api_address/keepalived.sh
+start_keepalived

@@ -1,0 +1,145 @@
+"""Steps that move the API's virtual IP away from a node, and let the node hold it again."""
+
+from __future__ import annotations
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts, run_command
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_api
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.errors import HostError
+from orchestrator.maintenance.api_address.survey import read_addresses, read_reachable
+from orchestrator.shell import invocation, script
+from orchestrator.text import names
+
+HAND_OVER = script(__file__, "hand_over.sh")
+START_KEEPALIVED = script(__file__, "start_keepalived.sh")
+DISABLE_KEEPALIVED = script(__file__, "disable_keepalived.sh")
+#: After this time, the host itself starts keepalived again. Longer work continues as it would without a handover.
+PAUSE_S = 900
+_COMMAND_S = 60.0
+
+
+class HandOverAddress(Converge):
+    """Move the API's virtual IP to another node, before this node's API server stops."""
+
+    name = "address.hand_over"
+    label = "hand over the API's address"
+
+    class Params(StepParams, frozen=True, kw_only=True):
+        """The address, and who manages it."""
+
+        virtual_ip: str
+        port: int
+        manager: str  # `keepalived` or `kube-vip`
+        successors: tuple[str, ...]  # the nodes that could hold the address when the plan was made
+        required: bool = False  # the node never comes back, so the run stops if no other can take the address
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        holds: bool = False
+        other_holders: list[str] = []
+        ready: list[str] = []  # the successors that can take the address, and have a working API server
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        address = step.params.virtual_ip
+        url = f"https://{f'[{address}]' if ':' in address else address}:{step.params.port}"
+        holds = address in read_addresses(reader, step.node, url).own
+        if not holds:
+            return self.Facts()
+        others = read_reachable(reader, step.params.successors, url)
+        able = [node for node, host in others.items() if address in host.managers and not host.paused]
+        problems = attempt_all(able, lambda node: parse_api(reader.ask(node, queries.API, "0"))[0])
+        return self.Facts(
+            holds=True,
+            other_holders=[node for node, host in others.items() if address in host.own],
+            ready=[each.item for each in problems if not each.error and not each.value],
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Done when the address is elsewhere, or has nowhere to go."""
+        address = step.params.virtual_ip
+        if not facts.holds:
+            return Done(f"{address} is on another node")
+        if facts.other_holders:  # as with BGP
+            return Done(f"{address} is also on {names(facts.other_holders)}")
+        if facts.ready:
+            return Needed(f"stop {step.params.manager}, so that {address} moves to another node", again=True)
+        why = f"no other node with a working API server can take over {address}"
+        if step.params.required:
+            remedy = f"check {step.params.manager} on {names(step.params.successors)}: {suggest.orchestrator('doctor')}"
+            return Blocked(why, remedy)
+        return Done(why)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        p = step.params
+        run.guard()
+        argv = invocation(HAND_OVER, manager=p.manager, address=p.virtual_ip, port=str(p.port), pause_s=str(PAUSE_S))
+        remedy = f"check the log of {p.manager} on {names(facts.ready)}, then resume"
+        run_command(writer, step.node, argv, timeout_s=_COMMAND_S, remedy=remedy)
+        drop_cached_facts(writer, *facts.ready)
+
+
+class StartKeepalived(Converge):
+    """Start keepalived again after a handover."""
+
+    name = "address.start_keepalived"
+    label = "start keepalived"
+
+    class Params(StepParams, frozen=True):
+        """No parameters: keepalived ran on the step's node when the plan was made."""
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        stopped: bool = False  # or a timer is left
+        unreachable: bool = False
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            host = read_addresses(reader, step.node)
+        except HostError:
+            if not step.params.of_run:
+                raise
+            return self.Facts(unreachable=True)  # an undo must work for a host that did not come back
+        return self.Facts(stopped=host.paused or not host.keepalived_runs)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.unreachable:
+            return Done("the host is unreachable; its timer or its next boot starts keepalived")
+        return Needed("start keepalived again") if facts.stopped else Done("keepalived is running")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        start_keepalived(writer, step.node)
+
+
+def start_keepalived(writer: ClusterWriter, node: str) -> None:
+    """Start keepalived, and cancel the timer that would have done so."""
+    remedy = f"check `journalctl -u keepalived` on {node}, then try again"
+    run_command(writer, node, invocation(START_KEEPALIVED), timeout_s=_COMMAND_S, remedy=remedy)
+
+
+class DisableKeepalived(Converge):
+    """Turn keepalived off on a host that has left the control plane, so that it never takes the address back."""
+
+    name = "address.disable_keepalived"
+    label = "disable keepalived"
+
+    class Params(StepParams, frozen=True):
+        """No parameters: the keepalived of the step's node has the API's address in its configuration."""
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        would_run: bool = False  # now, after a timer, or after a boot
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        host = read_addresses(reader, step.node)
+        return self.Facts(would_run=host.keepalived_runs or host.paused or host.enabled)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("stop and disable keepalived") if facts.would_run else Done("keepalived is disabled")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        remedy = f"run `systemctl disable --now keepalived` on {step.node}, then resume"
+        run_command(writer, step.node, invocation(DISABLE_KEEPALIVED), timeout_s=_COMMAND_S, remedy=remedy)

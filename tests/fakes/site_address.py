@@ -1,0 +1,77 @@
+"""The API's virtual IP on the simulated cluster, with keepalived or kube-vip."""
+
+from orchestrator.maintenance.api_address import steps
+from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
+from tests.fakes.services import section
+from tests.fakes.site_parts import HostPart
+
+VIRTUAL_IP = "198.18.0.100"
+
+
+def use_virtual_ip(site, manager, *nodes):
+    """Run the manager on these control plane nodes, or on all. The first one holds the address."""
+    machines = [machine for machine in site.planes() if not nodes or machine.name in nodes]
+    for machine in machines:
+        machine.virtual_ip.manager, machine.virtual_ip.runs, machine.virtual_ip.enabled = manager, True, True
+    machines[0].virtual_ip.holds = True
+
+
+def holders(site):
+    return [name for name, machine in (site.machines | site.spares).items() if machine.virtual_ip.holds]
+
+
+class AddressOnHost(HostPart):
+    """The address only moves when a command hands it over, so that tests see a missing handover.
+
+    Attributes:
+        timer: When the host starts keepalived by itself; None without a timer.
+        checks_api: keepalived has a `track_script`.
+        released_while_serving: For each handover, whether the host's API server was still up.
+    """
+
+    def __init__(self, machine):
+        super().__init__(machine)
+        self.manager, self.timer, self.checks_api = "", None, True
+        self.runs = self.enabled = self.holds = False
+        self.released_while_serving = []
+
+    def answers(self):
+        return {ADDRESS: self._describe}
+
+    def commands(self):
+        return {
+            steps.HAND_OVER: self.hand_over,
+            steps.START_KEEPALIVED: self.start_keepalived,
+            steps.DISABLE_KEEPALIVED: self.disable_keepalived,
+        }
+
+    def _describe(self, *_urls):
+        own = [self.machine.address, *([VIRTUAL_IP] if self.holds else [])]
+        parts = [
+            section("endpoint", self.site.endpoint, "api.example.org", text=VIRTUAL_IP),
+            section("addresses", text="\n".join(f"2: eth0    inet {address}/24 scope global" for address in own)),
+        ]
+        if self.manager == KUBE_VIP:
+            parts.append(section("kube-vip", text=f"address={VIRTUAL_IP}"))
+        if self.manager == KEEPALIVED:
+            parts.append(section("unit", text="active" if self.runs else "inactive"))
+            parts.append(section("enabled", text="enabled" if self.enabled else "disabled"))
+            parts.append(section("keepalived-words", text=VIRTUAL_IP + ("\ntrack_script" if self.checks_api else "")))
+        if self.timer is not None:
+            parts.append(section("timer"))
+        return "".join([*parts, section("end")])
+
+    def hand_over(self, manager, pause_s, **_):
+        others = [m.virtual_ip for m in self.site.planes() if m is not self.machine and m.on and m.virtual_ip.runs]
+        self.holds, others[0].holds = False, True
+        self.released_while_serving.append(self.machine.up("kube-apiserver"))
+        if manager == KEEPALIVED:
+            self.runs = False
+            self.timer = timer = self.site.wall() + float(pause_s)
+            self.site.after(float(pause_s), lambda: self.timer == timer and self.start_keepalived())
+
+    def start_keepalived(self, **_):
+        self.runs, self.timer = True, None
+
+    def disable_keepalived(self, **_):
+        self.runs, self.enabled, self.timer = False, False, None

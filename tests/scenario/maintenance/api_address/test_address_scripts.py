@@ -1,0 +1,89 @@
+"""The scripts that find the API's address and hand it over."""
+
+import pytest
+
+from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
+from orchestrator.maintenance.api_address.survey import read_addresses
+from tests.fakes.shellhost import ShellHost
+
+VIP = "198.18.0.100"
+CONFIGURATION = f"""
+vrrp_instance api {{
+  authentication {{ auth_pass 12.34 }}
+  virtual_ipaddress {{ {VIP}/24 dev eth0 }}
+  ! virtual_ipaddress {{ 198.18.0.101 }}
+  # nopreempt
+}}
+"""
+SYSTEMCTL = """
+case $* in "stop keepalived") : > /addresses ;; "is-active keepalived") echo active ;; is-*) exit 1 ;; esac
+"""
+
+
+@pytest.fixture
+def host(tmp_path):
+    made = ShellHost(tmp_path, "sleep", "systemd-run", "ss")
+    made.write("/addresses", f"2: eth0    inet {VIP}/32 scope global eth0\n")
+    made.write("/etc/kubernetes/admin.conf", f"clusters:\n- cluster:\n    server: https://{VIP}:8443\n")
+    made.program("ip", "cat /addresses")
+    made.program("systemctl", SYSTEMCTL)
+    made.program("bash", "[ -e /taken-over ]")
+    return made
+
+
+def hand_over(host, manager=KEEPALIVED):
+    return host.invoke("maintenance/api_address/hand_over.sh", manager=manager, address=VIP, port="8443", pause_s="900")
+
+
+def changes(host):
+    return [call for call in host.calls("systemctl", "systemd-run") if ".timer" not in call]
+
+
+def test_keepalived_is_recognized_without_printing_its_password(host):
+    host.write("/etc/keepalived/keepalived.conf", CONFIGURATION)
+
+    found = read_addresses(host, "cp-1")
+
+    assert (found.endpoints, found.own, found.managers) == ({VIP: 8443}, {VIP}, {VIP: KEEPALIVED})
+    assert found.takes_blindly
+    assert "12.34" not in host.ask("cp-1", ADDRESS)
+
+
+def test_kube_vip_is_recognized_without_printing_its_password(host):
+    host.start("kube-vip", "manager", environ={"address": VIP, "bgp_peerpass": "hunter2"})
+
+    found = read_addresses(host, "cp-1", "https://[2001:db8::1]:6443")
+
+    assert (found.endpoints, found.managers) == ({VIP: 8443, "2001:db8::1": 6443}, {VIP: KUBE_VIP})
+    assert "hunter2" not in host.ask("cp-1", ADDRESS)
+
+
+def test_keepalived_only_stops_while_a_timer_would_start_it(host):
+    host.write("/taken-over")
+
+    assert hand_over(host).returncode == 0
+
+    short, stop, long = changes(host)
+    assert ("--on-active=40" in short, stop, "--on-active=900" in long) == (True, "systemctl stop keepalived", True)
+    assert host.calls("systemctl")[-1] == "systemctl stop orchestrator-keepalived-short.timer"
+
+
+def test_keepalived_keeps_running_if_no_timer_can_be_set(host):
+    host.program("systemd-run", "exit 1")
+
+    assert hand_over(host).returncode == 1
+    assert "systemctl stop keepalived" not in changes(host)
+
+
+def test_keepalived_starts_again_if_no_other_host_takes_over(host):
+    assert hand_over(host).returncode == 6
+    assert changes(host)[-1] == "systemctl start keepalived"
+
+
+def test_kube_vip_is_asked_to_exit(host):
+    host.start("kube-vip", "manager")
+    host.write("/addresses")
+    host.write("/taken-over")
+
+    assert hand_over(host, KUBE_VIP).returncode == 0
+    assert host.calls("kill", "systemctl") == ["kill -TERM kube-vip"]
