@@ -58,6 +58,8 @@ class Defragment(Converge):
         host = parse_host(step.node, reader.ask(step.node, ETCD_HOST))
         status, facts = host.status, read_members(reader, step.params.members)
         problems = find_problems(facts) if len(facts.members) > 1 else ()
+        if not facts.members and len(step.params.members) > 1:
+            problems = ("no member lists the others",)
         return self.Facts(
             size=status.db_size_bytes if status else None,
             in_use=status.in_use_bytes if status else None,
@@ -126,15 +128,18 @@ class DisarmAlarms(Converge):
         after: str  # the ID of the step that must run first
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        alarms: list[str]
+        alarms: list[str] | None  # None if no member responds
         share: float  # the fraction of the quota that the fullest member uses
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         facts = read_members(reader, step.params.members)
-        return self.Facts(alarms=list(facts.alarms), share=max((s.full for s in facts.statuses), default=0.0))
+        share = max((status.full for status in facts.statuses), default=0.0)
+        return self.Facts(alarms=list(facts.alarms) if facts.members else None, share=share)
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Block if etcd would raise the alarm again immediately."""
+        if facts.alarms is None:
+            return Needed("no etcd member responds", again=True)
         if not facts.alarms:
             return Done("no alarm")
         if facts.share > FULL:
@@ -144,9 +149,11 @@ class DisarmAlarms(Converge):
                 f"to see what uses the space: {suggest.orchestrator('etcd verify last --deep')}",
                 until=step.params.after,
             )
-        return Needed(", ".join(facts.alarms))
+        return Needed(", ".join(facts.alarms), again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if facts.alarms is None:
+            return
         run.guard()
         _etcdctl(writer, step, ETCDCTL, ("alarm", "disarm"))
 

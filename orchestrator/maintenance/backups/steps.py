@@ -315,7 +315,7 @@ class ApplyRetention(Converge):
         names = [name for expired in facts.going.values() for name in expired]
         if not names:
             return Done(facts.why or "nothing to delete")
-        return Needed(f"{len(names)} to delete: {', '.join(names[:3])}")
+        return Needed(f"{len(names)} to delete: {', '.join(names[:3])}", again=True)  # more may have expired
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Delete the files of each snapshot, the record last, so that a partly deleted snapshot is deleted later."""

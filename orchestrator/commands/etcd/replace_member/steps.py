@@ -209,7 +209,7 @@ class UpdateManifest(MemberHostStep):
         if "etcd" in facts.manifests:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
             return Blocked(why, "resume the run, which stops etcd first", until=step.params.stopped, then=then)
-        return Needed(then)
+        return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts, run: StepContext) -> None:
         path, mode, owner = facts.place
@@ -240,7 +240,9 @@ class JoinByUnit(MemberHostStep):
         if not facts.listed.new:
             why = f"{step.node} is not in the member list"
             return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        return Done("a drop-in lists all members") if previous and facts.joins == facts.listed.cluster else Needed(then)
+        if previous and facts.joins == facts.listed.cluster:
+            return Done("a drop-in lists all members")
+        return Needed(then, again=True)
 
     def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
         return {"cluster": facts.listed.cluster}

@@ -15,13 +15,14 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
 from orchestrator.commands.etcd.steps import FULL
-from orchestrator.engine.actions import Converge, StepContext, Wait
+from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
     Needed,
+    Plan,
     Previous,
     Step,
     StepFacts,
@@ -181,8 +182,8 @@ class ForgetOldData(HostStep):
         return Needed(f"delete the old data ({size(facts.before_bytes)})")
 
 
-class WaitForQuorum(Wait):
-    """Wait until every member responds, all have the same keys, and no alarm is active."""
+class WaitForQuorum(Converge):
+    """Wait until every member responds and all have the same keys, then clear the alarms that came with the data."""
 
     name = "restore.quorum"
     label = "wait for all etcd members"
@@ -199,8 +200,9 @@ class WaitForQuorum(Wait):
         alarms: list[str]
         share: float  # the fraction of the quota that the fullest member uses
 
-    def describe(self, step: Step[Any]) -> str:
-        return "until every member responds and has the same keys"
+    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
+        """Read nothing: the members only start in earlier steps."""
+        return self.Facts(wrong=[], alarms=[], share=0.0)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         nodes = step.params.members
@@ -228,18 +230,18 @@ class WaitForQuorum(Wait):
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         if not previous:
-            return Needed(self.describe(step))
+            return Needed("until every member responds and has the same keys")
         if facts.wrong:
-            return Needed("; ".join(facts.wrong[:3]))
-        if facts.alarms:  # an earlier `apply` did not clear them if a member was still starting
+            return Needed("; ".join(facts.wrong[:3]), again=True)
+        if facts.alarms:
             return Needed(f"alarms to clear: {', '.join(facts.alarms)}", again=True)
         return Done("all members agree")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        # Alarms came with the snapshot. Everything else resolves itself.
+        """Clear the alarms once all members agree. Everything else resolves itself."""
+        run.waiting()
         returns_at_once = facts.share >= FULL and all(alarm.startswith(NOSPACE) for alarm in facts.alarms)
         if not facts.wrong and facts.alarms and not returns_at_once:
-            run.guard()
             argv = invocation(ETCDCTL, timeout="5s", arguments=["alarm", "disarm"])
             run_command(writer, step.node, argv, timeout_s=30.0, remedy=f"check etcd's log on {step.node}")
         drop_cached_facts(writer, *step.params.members)

@@ -19,6 +19,7 @@ from orchestrator.commands.etcd.restore.steps import (
     SwapData,
     WaitForQuorum,
 )
+from orchestrator.commands.etcd.steps import DisarmAlarms
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
@@ -508,6 +509,22 @@ def test_an_alarm_that_came_with_the_snapshot_is_cleared_where_there_is_room(ala
 
     assert len(members.ran) == cleared
     assert all("alarm disarm" in script for script in members.ran)
+
+
+@pytest.mark.parametrize(("wrong", "alarms"), [(["1 of 2 members respond"], []), ([], ["NOSPACE on member 1"])])
+def test_alarm_is_cleared_whichever_probe_first_finds_all_members(wrong, alarms):
+    decision = decision_of(WaitForQuorum(), {"wrong": wrong, "alarms": alarms, "share": 0.1}, QUORUM, BEGUN)
+
+    assert decision.again
+
+
+def test_disarm_does_not_take_silence_for_no_alarm():
+    disarm = steps.step("etcd.disarm", members=["cp-1"], after="")
+
+    decision = decision_of(DisarmAlarms(), {"alarms": None, "share": 0.0}, disarm, BEGUN)
+
+    assert isinstance(decision, Needed)
+    assert decision.again
 
 
 def test_wait_for_quorum_quotes_an_etcd_that_has_exited():
