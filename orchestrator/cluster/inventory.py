@@ -55,6 +55,8 @@ def path_of(session: Session) -> Path:
 
 def save_nodes(session: Session, nodes: Sequence[Node], suffix: str = ".json") -> None:
     """Save the node list if it has changed. A file that cannot be written does not fail the command."""
+    if not nodes:  # an API server whose etcd lost its data lists none, and that is when the saved list is needed
+        return
     saved = [
         SavedNode(n.name, network_address(n), CONTROL_PLANE if n.control_plane else WORKER, provider_of(n), n.boot_id)
         for n in nodes

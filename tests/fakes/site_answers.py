@@ -31,6 +31,8 @@ from tests.fakes.unfinished import states_of_machine
 
 #: Of the cluster.
 ID = 0x1BB1B1D9C4E2E6D0
+#: Of a cluster that a member started after it lost its data, and of its only member.
+STRAY_ID = 0x5757
 RAFT_INDEX = 100
 
 
@@ -254,6 +256,9 @@ def _status(machine, endpoint):
         "raftIndex": RAFT_INDEX,
         "raftAppliedIndex": 0 if member and machine.site.wall() < member.in_sync_at else RAFT_INDEX,
     }
+    if machine.etcd.stray:
+        header = {"cluster_id": STRAY_ID, "member_id": STRAY_ID, "revision": machine.etcd.live.revision}
+        reported |= {"header": header, "leader": STRAY_ID}
     return {"Endpoint": endpoint, "Status": reported | ({"isLearner": True} if _learner(machine) else {})}
 
 
@@ -291,12 +296,20 @@ def _etcd(machine):
     stacked = section("stacked") if "etcd" in machine.manifests else ""
     site, running = machine.site, machine.site.members.running()
     own = site.members.get(machine.etcd.member_id)
-    if machine not in running.values() or own.learner or machine.faults.get("etcd") == "mute":
+    strays = [m for m in site.planes() if m.etcd.stray and m.up("etcd")]
+    if machine in strays:
+        members = [{"ID": STRAY_ID, "name": machine.name, "peerURLs": [machine.etcd.peer]}]
+        listed = {"header": {"cluster_id": STRAY_ID}, "members": [members[0] | {"clientURLs": [_client(machine)]}]}
+        responding = asked = [machine]
+    elif machine not in running.values() or own.learner or machine.faults.get("etcd") == "mute":
         return stacked
-    members = _member_list(site)
-    statuses = [_status(m, _client(m)) for m in running.values()]
-    health = [_health(m, _client(m)) for m in site.planes() if m.etcd.member_id in site.members]
-    said = stacked + section("members", text=json.dumps({"members": members}))
+    else:
+        listed = {"header": {"cluster_id": ID}, "members": _member_list(site)}
+        responding = [*running.values(), *strays]
+        asked = [m for m in site.planes() if m.etcd.member_id in site.members or m in strays]
+    statuses = [_status(m, _client(m)) for m in responding]
+    health = [_health(m, _client(m)) for m in asked]
+    said = stacked + section("members", text=json.dumps(listed))
     said += section("status", text=json.dumps(statuses)) + section("health", text=json.dumps(health))
     cut_short, alarms = machine.faults.get("etcd") == "cut short", json.dumps({"alarms": machine.site.alarms})
     return said + section("alarms", text="" if cut_short else alarms)

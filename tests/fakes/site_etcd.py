@@ -41,6 +41,7 @@ class EtcdOnHost(HostPart):
         member_id: The member whose data the host has.
         damaged: etcd exits when it reads the live data.
         aside: Component -> version, of the manifests that a run has moved. `moved_by_hand`: those in /root.
+        stray: The live data is that of a new cluster, which etcd started on an empty disk.
         joins: The `--initial-cluster` of an existing cluster, from the manifest or from a drop-in.
     """
 
@@ -50,6 +51,7 @@ class EtcdOnHost(HostPart):
         self.staged = self.old = self.raised = self.discarded = None
         self.old_directory = ""
         self.aside, self.moved_by_hand = {}, {}
+        self.stray = False
         self.joins = ""
         self.compacted, self.defragmented_at = 1, None
         self._old_is_damaged = False
@@ -139,6 +141,8 @@ class EtcdOnHost(HostPart):
     def starts(self):
         """Return whether etcd stays up when it is started. The first member to start decides what the cluster has."""
         site = self.site
+        if self.stray:
+            return True
         if self.live is None:
             self.member_id = site.members.join(self.machine, self.joins)
             if self.member_id is None:
@@ -154,7 +158,14 @@ class EtcdOnHost(HostPart):
                 site.kubernetes, site.stored = self.live.configuration
         return True
 
+    def lose_disk(self):
+        """Start again on an empty disk, with the manifest that a plain `kubeadm upgrade` writes."""
+        self.live = Data("stray", revision=7, configuration=(self.site.kubernetes, ""))
+        self.member_id, self.stray = None, True
+
     def stops(self):
+        if self.stray:
+            return
         site = self.site
         alarms = tuple(alarm["alarm"] for alarm in site.alarms)
         self.live = replace(self.live, revision=site.revision, alarms=alarms)
@@ -237,6 +248,9 @@ class EtcdOnHost(HostPart):
         if not self.staged:
             raise ScriptFailed("nothing was restored")
         self.old, self.live, self.staged = self.live, self.staged, None
+        if self.stray:
+            [self.member_id] = [number for number, member in self.site.members.items() if member.peer == self.peer]
+            self.stray = False
         self.old_directory = data if target else f"{data}.before-{plan}"
         self.machine.data_dir = target or data
         self.machine.files[f"{self.old_directory}/member/snap/db"] = self.site.snapshot(self.machine, self.old)
@@ -264,7 +278,7 @@ class EtcdOnHost(HostPart):
         self._require_stopped("etcd")
         if self.live and not self.old:
             self.old, self.old_directory, self._old_is_damaged = self.live, f"{data}.before-{plan}", self.damaged
-        self.live, self.damaged = None, False
+        self.live, self.damaged, self.stray = None, False, False
 
     def put_member_data_back(self, **_):
         self._require_stopped("etcd")

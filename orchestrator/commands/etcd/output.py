@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.etcd.members import Member, serves
+from orchestrator.maintenance.etcd.members import STRAY, Member, serves
+from orchestrator.maintenance.etcd.status import describe_stray, stray_nodes
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import ago, bullets, columns, count, day, wrapped
@@ -30,7 +31,7 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
         lines += ["", *_members_table(etcd, wide=wide)]
     alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
     # Every member repeats an alarm in its health and its errors.
-    problems = [problem for problem in etcd.troubles if not (alarms and serves(problem))]
+    problems = [problem for problem in _troubles(etcd) if not (alarms and serves(problem))]
     if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
         lines += ["", "ATTENTION", *bullets(attention)]
     hosts = [host for host in etcd.hosts.values() if host.how]
@@ -40,6 +41,14 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     if len(shown) < len(hosts):
         lines += ["", "Add -v for addresses, certificates, data directories and latencies."]
     return "\n".join(lines)
+
+
+def _troubles(etcd: Etcd) -> list[str]:
+    """Return the problems. A stray on a known node comes first, with the command that repairs it."""
+    strays = stray_nodes(etcd)
+    all_named = bool(strays) and all(etcd.node_of(member) for member in etcd.facts.strays)
+    others = [trouble for trouble in etcd.troubles if not (all_named and trouble.endswith(STRAY))]
+    return [*map(describe_stray, strays), *others]
 
 
 def _unreached(etcd: Etcd) -> list[str]:
@@ -55,8 +64,8 @@ def _duplicate_manifests(etcd: Etcd) -> Iterator[str]:
 def _verdict(etcd: Etcd) -> str:
     """Summarize the members' health. If no member responds, say where etcd is installed."""
     if members := etcd.facts.members:
-        healthy = sum(not etcd.facts.health_of(member) for member in members)
-        return f"{healthy} of {count(len(members), 'member')} healthy"
+        healthy = [m for m in members if m.id in etcd.facts.answered and not etcd.facts.health_of(m)]
+        return f"{len(healthy)} of {count(len(members), 'member')} healthy"
     if etcd.unreached and not etcd.hosts:
         return "no host could be reached"
     states = (
@@ -79,7 +88,8 @@ def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
     status, node = etcd.facts.answered.get(member.id), etcd.node_of(member) or "-"
     identity = (node, member.name or "(never started)", f"{member.id:x}")
     if status is None:
-        return (*identity, "-", "-", "unreachable", "-", "-", "-", "-")
+        health = "other cluster" if member in etcd.facts.strays else "unreachable"
+        return (*identity, "-", "-", health, "-", "-", "-", "-")
     problem = etcd.facts.health_of(member)
     health = "healthy"
     if problem:
@@ -223,7 +233,7 @@ def document(etcd: Etcd) -> EtcdStatus:
         etcd,
         read_at=iso(etcd.at) or "",
         alarms=etcd.facts.alarms,
-        troubles=[*_unreached(etcd), *etcd.troubles],
+        troubles=[*_unreached(etcd), *_troubles(etcd)],
         members=[_member_shape(etcd, m) for m in etcd.facts.members],
         hosts=[_host_shape(host) for host in etcd.hosts.values() if host.how],
     )

@@ -35,7 +35,7 @@ from orchestrator.maintenance.backups.steps import STAGING, StoreSnapshot, stage
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.etcd.members import CORRUPT, keys_differ, serves
+from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves
 from orchestrator.maintenance.storage import catalogue, keys, retention
 from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
 from orchestrator.maintenance.storage.destinations.url import (
@@ -71,6 +71,9 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
     if wanted.node in etcd.unreached:
         raise HostUnreachable(etcd.unreached[wanted.node], remedy=suggest.orchestrator("hosts check", wanted.node))
+    strays = etcds.stray_nodes(etcd)
+    if not wanted.node:
+        _refuse_lone_member(etcd)
     corrupt = _corrupt_nodes(etcd)
     node = _choose_node(etcd, wanted.node, corrupt)
     try:
@@ -86,7 +89,7 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         log(text)
     servers = () if etcd.hosts[node].servers else tuple(name for name, host in etcd.hosts.items() if host.servers)
     lock = ""
-    if etcd.facts.alarms or not api_answers:
+    if etcd.facts.alarms or strays or not api_answers:  # behind a load balancer, a stray's API server has no Lease
         lock = min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
         _check_no_other_run(app, api_answers=api_answers)
     request = replace(
@@ -149,6 +152,8 @@ def _check_no_other_run(app: Connection, *, api_answers: bool) -> None:
 
 
 def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
+    for name in etcds.stray_nodes(etcd):
+        yield f"warning: {etcds.describe_stray(name)}"
     for alarm in etcd.facts.alarms:
         yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
     if troubles := [trouble for trouble in etcd.troubles if not serves(trouble)]:  # the others repeat an alarm
@@ -235,10 +240,25 @@ def _choose_node(etcd: Etcd, wanted: str, corrupt: Sequence[str]) -> str:
     return wanted or nodes[0]
 
 
+def _refuse_lone_member(etcd: Etcd) -> None:
+    """Refuse a member that lists only itself, while other members exist that cannot be asked: it may be a stray."""
+    if len(etcd.facts.members) != 1:
+        return
+    node = etcd.node_of(etcd.facts.members[0])
+    silent = [name for name, host in etcd.hosts.items() if host.stacked and not host.status]
+    if node and etcd.hosts[node].stacked and (others := [*silent, *etcd.unreached]):
+        raise Refused(
+            f"etcd on {node} does not list {', '.join(others)} as members: it may have lost its data, and started a "
+            "new cluster",
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\nif {node} has the cluster's data, run:",
+            with_flags=[f"--via {node}"],
+        )
+
+
 def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
     """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
-    running = [name for name, host in etcd.hosts.items() if host.runs and name not in corrupt]
+    running = [name for name, host in etcd.hosts.items() if host.runs and host.health != STRAY and name not in corrupt]
     if len(running) < 2 or not revisions:
         return
     revision = min(revisions)

@@ -27,6 +27,10 @@ QUOTA_BYTES = 2 * 2**30
 #: The alarms: the quota is reached; a member's data differs from the others'. Every member reports every alarm
 #: in its health and errors, and still serves reads and snapshots.
 NOSPACE, CORRUPT = "NOSPACE", "CORRUPT"
+#: The health of an etcd that responds at a member's address with another cluster ID: a stray. Source: seen on etcd 3.5
+#: and 3.6: a member that lost its data starts a new cluster, unless it has `--initial-cluster-state=existing`. It is
+#: healthy as far as etcdctl is concerned, and may even have the ID of the lost member.
+STRAY = "it serves a different etcd cluster"
 #: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
 _NONE = "null"
 #: Why Go rejects a certificate, in a line of etcdctl's log.
@@ -94,6 +98,11 @@ class EtcdFacts:
     stacked: bool = False
 
     @property
+    def strays(self) -> tuple[Member, ...]:
+        """The members at whose address a different cluster responds. They have no status."""
+        return tuple(member for member in self.members if self.health_of(member) == STRAY)
+
+    @property
     def answered(self) -> dict[int, MemberStatus]:
         """ID -> status of each member that responds."""
         return {status.id: status for status in self.statuses}
@@ -120,8 +129,13 @@ class MemberHash(msgspec.Struct, frozen=True):
     compact_revision: int = 0
 
 
+class _Header(msgspec.Struct, frozen=True):
+    cluster_id: int = 0
+
+
 class _Members(msgspec.Struct):
     members: tuple[Member, ...]
+    header: _Header = _Header()
 
 
 class _Health(msgspec.Struct):
@@ -186,7 +200,24 @@ def parse_etcd(answer: str) -> EtcdFacts:
         url = members[0].client_urls[0]
         health = {url: next(iter(health.values()))}
         statuses = tuple(msgspec.structs.replace(status, endpoint=url) for status in statuses)
+    cluster = _decode(_Members, texts["members"], "etcdctl member list").header.cluster_id
+    health |= {status.endpoint: STRAY for status in statuses if is_stray(status, cluster)}
+    statuses = tuple(status for status in statuses if not is_stray(status, cluster))
     return EtcdFacts(members, statuses, health, parse_alarms(texts.get("alarms", "")), stacked)
+
+
+def is_stray(status: MemberStatus, cluster: int) -> bool:
+    """Whether a response comes from another cluster than the one with this ID. False if either ID is unknown."""
+    return bool(cluster) and status.cluster not in (0, cluster)
+
+
+def main_cluster(statuses: Iterable[MemberStatus]) -> int:
+    """Return the ID of the cluster with the most responding members, or else the most writes; 0 if none is known."""
+    revisions: dict[int, list[int]] = {}
+    for status in statuses:
+        if status.cluster:
+            revisions.setdefault(status.cluster, []).append(status.revision)
+    return max(revisions, key=lambda cluster: (len(revisions[cluster]), max(revisions[cluster])), default=0)
 
 
 def _tls_error(url: str, log: str) -> str:
@@ -205,7 +236,7 @@ def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
     """Return everything that must be fixed before a member may be changed."""
     members, answered = facts.members, facts.answered
     problems = [f"member {m.label} has never started" for m in members if not m.started]
-    problems += [f"member {m.label} does not respond" for m in members if m.started and m.id not in answered]
+    problems += [f"member {m.label} does not respond" for m in _absent(facts) if m.started]
     problems += [f"{endpoint} is not healthy: {why}" for endpoint, why in sorted(facts.health.items()) if why]
     for status in answered.values():
         problems += [f"{status.endpoint} reports: {error}" for error in status.errors]
@@ -215,12 +246,17 @@ def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
 def absent_members(facts: EtcdFacts) -> dict[str, str]:
     """Return each member that never started or does not respond, with its problems."""
     ids = {m.id for m in facts.members}
-    absent = [m for m in facts.members if m.id not in facts.answered]
+    absent = _absent(facts)
     return {m.label: "; ".join(find_problems(replace(facts.without(ids - {m.id}), statuses=()))) for m in absent}
 
 
 def without_absent(facts: EtcdFacts) -> EtcdFacts:
-    return facts.without({m.id for m in facts.members} - set(facts.answered))
+    return facts.without({member.id for member in _absent(facts)})
+
+
+def _absent(facts: EtcdFacts) -> list[Member]:
+    """Return the members that do not respond. A stray does respond, and its API server may be accepting writes."""
+    return [member for member in facts.members if member.id not in facts.answered and member not in facts.strays]
 
 
 def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:

@@ -82,7 +82,7 @@ def _problem(member: Member, facts: EtcdFacts) -> str:
         return f"member {name} has never started"
     if member.learner:
         return f"member {name} is a learner: another membership change is in progress"
-    if member.id not in facts.answered:
+    if member.id not in facts.answered and member not in facts.strays:
         return f"member {name} does not respond"
     why = facts.health_of(member)
     return "" if serves(why) else f"member {name} is not healthy: {why}"
@@ -119,15 +119,3 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
     more = "" if state.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
     text = line.sub(rf"\1\2--initial-cluster={cluster}\2{more}{ending}", manifest, count=1)
     return state.sub(rf"\1\2--initial-cluster-state={_STATE}\2{ending}", text, count=1)
-
-
-def data_directory(manifest: str) -> str:
-    """Return the data directory on the host, from kubeadm's etcd manifest; "" if it has none."""
-    path = ""
-    for line in manifest.splitlines():
-        match = re.match(r"\s*(?:- )?(path|name):\s*(\S+)", line)
-        if match and match[1] == "path":
-            path = match[2]
-        elif match and match[2] == "etcd-data" and path:
-            return path
-    return ""

@@ -26,35 +26,53 @@ QUORUM_WAIT_S = 60.0
 
 
 def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
-    """Read all members from the first host that has one.
+    """Read all members from the first host that has one, unless that one is a stray.
 
     If there are no members, `stacked` says whether etcd should be running on these hosts, or is external.
     """
     stacked, control_planes = False, tuple(control_planes)
+    alone: list[EtcdFacts] = []
     for name in control_planes:
-        answer = site.ask(name, ETCD)
+        try:
+            answer = site.ask(name, ETCD)
+        except HostError:
+            if not alone:
+                raise
+            continue
         if "embedded" in sections(answer):
             return read_embedded(site, control_planes)
         facts = parse_etcd(answer)
         if facts.members:
             # All members must have the same quota, so the flag of one is enough.
             quota = "".join(section.text for section in sections(answer).get("quota", ()))
-            return replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
+            facts = replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
+            if len(facts.members) > 1:
+                return facts
+            alone.append(facts)  # a stray lists only itself, so the other hosts may know better
         stacked |= facts.stacked
-    return EtcdFacts(stacked=stacked)
+    return max(alone, key=_revision, default=EtcdFacts(stacked=stacked))
+
+
+def _revision(facts: EtcdFacts) -> int:
+    return max((status.revision for status in facts.statuses), default=0)
 
 
 def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
     """Return the first of these nodes whose member lists all members, and that list; "" if none does."""
     error: HostError | FactUnreadable | None = None
+    alone: dict[str, EtcdFacts] = {}
     for name in nodes:
         try:
             facts = read_members(reader, [name])
         except (HostError, FactUnreadable) as err:  # it may be restarting, and any member has the list
             error = error or err
             continue
-        if facts.members:
+        if len(facts.members) > 1:
             return name, facts
+        if facts.members:
+            alone[name] = facts  # as in `read_members`
+    if alone:
+        return max(alone.items(), key=lambda item: _revision(item[1]))
     if error is not None:
         raise error
     return "", EtcdFacts()

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.cluster.topology import Topology
+from orchestrator.cluster.topology import Topology, saved_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.errors import HostError, Refused
+from orchestrator.errors import ApiError, HostError, Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host
-from orchestrator.maintenance.etcd.members import MemberHash
+from orchestrator.maintenance.etcd.members import STRAY, MemberHash, is_stray, main_cluster
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
 from orchestrator.transport.locate import destination_of
@@ -30,7 +31,7 @@ def survey(app: Connection) -> Etcd:
     Worker nodes are queried only if no etcd is found elsewhere.
     """
     reader = app.reader
-    nodes = reader.nodes()
+    nodes = read_nodes(app)
     refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
@@ -42,6 +43,19 @@ def survey(app: Connection) -> Etcd:
         hosts |= {name: host for name, host in others.items() if host.how}
         unreached |= more
     return with_members(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
+
+
+def read_nodes(app: Connection) -> tuple[Node, ...]:
+    """List the nodes. Raise ApiError if the cluster had control plane nodes, and now seems to have no node at all."""
+    nodes = app.reader.nodes()
+    # A control plane that runs as services may have no nodes. Its hosts are saved without a boot ID.
+    if not nodes and any(host.control_plane and host.boot_id for host in saved_hosts(app).values()):
+        raise ApiError(
+            f"{app.session.server} lists no nodes: the etcd behind the API server that responded may be empty",
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+            "behind a load balancer, try again, or use a kubeconfig for another control plane node",
+        )
+    return nodes
 
 
 def refuse_embedded(nodes: Sequence[Node]) -> None:
@@ -95,14 +109,37 @@ def read_hosts(
     return hosts, {name: str(error) for name, error in errors.items()}
 
 
+def mark_strays(hosts: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
+    """Group the hosts by the ID of their etcd cluster, and set the health of those outside the main one to `STRAY`."""
+    statuses = {name: host.status for name, host in hosts.items() if host.status and host.managed}
+    cluster = main_cluster(statuses.values())
+    strays = {name for name, status in statuses.items() if is_stray(status, cluster)}
+    return {name: replace(host, health=STRAY) if name in strays else host for name, host in hosts.items()}
+
+
+def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
+    """Return the nodes that should have a member, but serve a different etcd cluster."""
+    listed = {etcd.node_of(member) for member in etcd.facts.strays}
+    return tuple(name for name, host in etcd.hosts.items() if name in listed or (host.stacked and host.health == STRAY))
+
+
+def describe_stray(node: str) -> str:
+    """Say what it means that a node serves a different etcd cluster, and how to repair it."""
+    return (
+        f"{node} serves a different etcd cluster, probably because it lost its data; writes that go there will be "
+        f"lost. To repair it: {suggest.orchestrator('etcd replace-member', node)}"
+    )
+
+
 def with_members(
     reader: ClusterReader, cluster: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> Etcd:
     """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
+    hosts = mark_strays(hosts)
     servers = {name: host for name, host in hosts.items() if host.servers}
     connected = {} if any(h.how for h in servers.values()) else {name: h for name, h in servers.items() if h.external}
     external = next((host.servers for host in connected.values()), "")
-    facts = read_members(reader, [name for name, host in hosts.items() if host.runs])
+    facts = read_members(reader, [name for name, host in hosts.items() if host.runs and host.health != STRAY])
     for name in () if facts.members else connected:
         if (theirs := read_external_members(reader, name)).members:
             return Etcd(cluster, at, hosts, theirs, external, name, unreached)

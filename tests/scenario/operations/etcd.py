@@ -108,6 +108,10 @@ def damage_a_member_that_is_a_service(simulation):
     damage_a_member(simulation)
 
 
+def lose_a_disk(simulation):
+    simulation.site.machines["cp-3"].etcd.lose_disk()
+
+
 def replace_a_member(simulation):
     damage_a_member(simulation)
     simulation.run(REPLACE_MEMBER)
@@ -154,6 +158,7 @@ OPERATIONS = {
     "cleanup of a restore": Operation("etcd cleanup {run} --yes", has_one_copy_of_the_data, restore),
     "disarm": Operation("etcd disarm --yes", is_defragmented_without_an_alarm, raise_an_alarm, site=THREE),
     "member replacement": Operation(REPLACE_MEMBER, has_a_new_member, damage_a_member, site=THREE),
+    "replacement of a stray member": Operation(REPLACE_MEMBER, has_a_new_member, lose_a_disk, site=THREE),
     "replacement of a service's member": Operation(
         REPLACE_MEMBER, has_a_new_member, damage_a_member_that_is_a_service, site=THREE
     ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import difflib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from orchestrator import suggest
@@ -31,9 +31,9 @@ from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_se
 from orchestrator.maintenance.etcd.member_changes import MemberParams, refuse_own_api_server
 from orchestrator.maintenance.etcd.members import (
     NOSPACE,
+    STRAY,
     EtcdFacts,
     Member,
-    MemberHash,
     MemberStatus,
     keys_differ,
     serves,
@@ -75,7 +75,12 @@ class ClusterState:
     @property
     def living(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
-        return tuple(name for name, host in self.hosts.items() if host.status)
+        return tuple(name for name, host in self.hosts.items() if host.status and host.health != STRAY)
+
+    @property
+    def is_stray(self) -> bool:
+        """Whether the node's etcd serves a different cluster."""
+        return self.host.health == STRAY
 
     @property
     def lost(self) -> tuple[str, ...]:
@@ -92,7 +97,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     """Run all safety checks, and build the plan."""
     accept = accepted_names(accept, ACCEPTABLE)
     reader = app.reader
-    nodes = reader.nodes()
+    nodes = etcds.read_nodes(app)
     etcds.refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
     planes = [n.name for n in nodes if n.control_plane]
@@ -123,12 +128,13 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         peers=state.host.peer_urls,
         others=state.living,
         old=() if joined else state.ids,
-        without_api=bool(state.facts.alarms),
+        # Behind a load balancer, requests may go to a stray's API server, which does not have the Lease.
+        without_api=bool(state.facts.alarms) or state.is_stray,
         units=state.host.unit_words,
     )
     _refuse_missing_files(reader, node, member, stops)
-    if state.facts.alarms:
-        with contextlib.suppress(ApiError):  # etcd rejects writes, so no other run can continue either
+    if member.without_api:
+        with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
     # An API server does not respond if its only member is lost as well.
     servers = tuple(n for n, h in hosts.items() if h.servers and (n in (node, *state.living) or not _depends(h)))
@@ -142,6 +148,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         _snapshot_source(state),
         joined=joined,
         lost=state.lost,
+        stray=state.is_stray,
+        alarms=bool(state.facts.alarms),
         stops=stops,
         servers=None if stacked else servers,
         hosts=recorded_hosts(app, hosts, failed),
@@ -214,7 +222,7 @@ def _read_state(
     if node in failed:
         remedy = _SET_UP_AGAIN if services else _replace_machine_hint(node)
         raise Refused(f"{node} is unreachable: {failed[node]}", remedy=remedy)
-    hosts = dict(found)
+    hosts = etcds.mark_strays(found)
     host = hosts.pop(node)
     refuse_services(host)
     if services and not host.managed:
@@ -232,7 +240,7 @@ def _read_state(
     for other in (host, *hosts.values()):
         if other.service and "etcdctl" not in other.tools:
             raise Refused(f"{other.node} has no etcdctl, which a replacement needs", remedy=other.install("etcdctl"))
-    _, facts = ask_members(reader, tuple(hosts))
+    _, facts = ask_members(reader, [name for name, other in hosts.items() if other.health != STRAY])
     gone = {m.name for m in facts.members if m.started and m.id not in facts.answered}
     # An unreachable host cannot report the name of its member, so every responding member must have a known host.
     urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
@@ -256,7 +264,7 @@ def _read_state(
 
 def _data_directory(host: EtcdHost) -> str:
     """Return the data directory on the host, even if it does not exist."""
-    return host.data or (membership.data_directory(host.manifest.text) if host.manifest else "")
+    return host.data or (host.manifest.data_dir if host.manifest else "")
 
 
 def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
@@ -294,18 +302,19 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
 def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
     """Refuse unless the others have the same keys: the new member copies them from one of the others."""
     known = hashes(reader, state.living, min(s.revision for s in state.others))
-    if not _equal(known.values()):
-        listed = ", ".join(f"{name} {f'{h.hash:x}' if h else 'unknown'}" for name, h in sorted(known.items()))
+    answered = {name: each for name, each in known.items() if each}
+    if silent := [name for name in known if name not in answered]:
+        raise Refused(
+            f"cannot compare the keys of the other members: no hash from {', '.join(silent)}",
+            remedy=f"try again; if this persists, check the members: {suggest.orchestrator('etcd status')}",
+        )
+    if keys_differ(answered.values()):
+        listed = ", ".join(f"{name} {each.hash:x}" for name, each in sorted(answered.items()))
         raise Refused(
             f"the other members do not have the same keys: {listed}",
             remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
             f"if no majority has the same keys: {suggest.orchestrator('etcd restore last')}",
         )
-
-
-def _equal(known: Iterable[MemberHash | None]) -> bool:
-    known = list(known)
-    return None not in known and not keys_differ(h for h in known if h)
 
 
 def _status(state: ClusterState) -> MemberStatus | None:
@@ -323,10 +332,14 @@ def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequenc
     others = [f"{m.id:x}" for m in facts.members if m not in state.own]
     unhealthy = membership.unhealthy_members(facts, others)
     revision = min(s.revision for s in (*state.others, status))
-    if unhealthy or not _equal(hashes(reader, (state.node, *state.living), revision).values()):
+    if unhealthy:
         return
+    known = hashes(reader, (state.node, *state.living), revision)
+    if keys_differ(filter(None, known.values())):
+        return
+    keys = "has the same keys as the others" if all(known.values()) else "its keys could not be compared"
     raise Refused(
-        f"the member on {state.node} is healthy: it responds, votes, and has the same keys as the others",
+        f"the member on {state.node} is healthy: it responds, votes, and {keys}",
         remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
         with_flags=[accept_flag(HEALTHY)],
     )
@@ -413,6 +426,8 @@ def _warnings(state: ClusterState) -> tuple[str, ...]:
         warnings.append(f"from now on, etcd needs both members: {voters[0]} and {node}")
     elif len(voters) % 2 == 0:
         warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
+    if state.is_stray:
+        warnings.append(f"{node} serves a different etcd cluster: what was written there stays only in its old data")
     if not state.own:
         warnings.append(f"{node} is not in the member list: a new member is added")
     warnings += [f"an alarm is cleared once the old member is removed: {alarm}" for alarm in state.facts.alarms]

@@ -20,10 +20,12 @@ def summary(plan: Plan, accepted: Collection[str]) -> str:
     stops_api_server = SERVERS[0] in stopped
     steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
     if stopped:
-        steps += [
-            f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}, and move its data aside",
-            "Remove the old member, and add a learner (no undo from here on)",
-        ]
+        stop = f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}"
+        if next(plan.steps()).action == StopMember.name:
+            steps = [stop, *steps, f"Move the data on {node} aside"]
+        else:
+            steps.append(f"{stop}, and move its data aside")
+        steps.append("Remove the old member, and add a learner (no undo from here on)")
     steps.append("Promote the learner once it is in sync")
     downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
     return layout([plan.title, f"Downtime:  {downtime}"], steps, accepted)

@@ -33,12 +33,14 @@ CHANGE_S = 120.0
 SYNC_S = 3600.0
 
 
-def replace(
+def replace(  # noqa: PLR0913  keyword arguments with defaults
     node: str,
     member: MemberParams,
     source: str,
     *,
     joined: bool = False,
+    stray: bool = False,
+    alarms: bool = False,
     lost: tuple[str, ...] = (),
     stops: tuple[str, ...] = SERVERS,
     servers: tuple[str, ...] | None = None,
@@ -49,7 +51,7 @@ def replace(
     The snapshot is taken on the node `source`. A member that has `joined` is a learner that only needs promoting.
     `lost` are the hex IDs of other members that do not respond either, and are not waited for. `stops` are the node's
     components that stop with its member. `servers` are the API server hosts, if they differ from the etcd hosts.
-    `hosts` go into the snapshot's record.
+    `hosts` go into the snapshot's record. A `stray` serves a different cluster. With `alarms`, etcd rejects writes.
     """
     # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
     # "Learner": a learner counts for no quorum until it is promoted.
@@ -63,14 +65,15 @@ def replace(
         hosts=hosts,
         control_planes=() if source in servers else servers,
     )
-    build.add(source, before, STAGE_S)
+    if not stray:
+        build.add(source, before, STAGE_S)
     if not joined:
-        if stops:
-            build.add(node, steps.StopMember.Params(names=stops), STOP_S)
-        stopped = build.add(node, steps.StopMember.Params(names=("etcd",)), STOP_S)
+        stopped = _stop(build, node, stops)
+        if stray:  # it was stopped first, because every write that it accepts is lost
+            build.add(source, before, STAGE_S)
         aside = build.add(node, steps.SetDataAside.Params(stopped=stopped), SWAP_S)
         removed = build.add(node, steps.RemoveMember.Params(stopped=stopped), CHANGE_S)
-        if member.without_api:  # until the old member's alarm is cleared, the API server rejects writes
+        if alarms:  # until the old member's alarm is cleared, the API server rejects writes
             build.add(source, DisarmAlarms.Params(members=member.others, after=removed), CHANGE_S)
         added = build.add(node, steps.AddLearner.Params(removed=removed), CHANGE_S)
         if service:
@@ -91,6 +94,13 @@ def replace(
         build.add(node, last, GATE_S)
     build.add(source, TidyHost.Params(), FILE_S)
     return build.plan(KIND, f"replace the etcd member on {node}")
+
+
+def _stop(build: PlanBuilder, node: str, clients: tuple[str, ...]) -> str:
+    """Stop etcd's clients on the node, then etcd. Return the ID of the step that stops etcd."""
+    if clients:
+        build.add(node, steps.StopMember.Params(names=clients), STOP_S)
+    return build.add(node, steps.StopMember.Params(names=("etcd",)), STOP_S)
 
 
 def undo(run: str, plan: Plan, previous: Previous) -> Plan:

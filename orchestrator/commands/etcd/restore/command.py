@@ -104,6 +104,7 @@ def prepare(
         verified = _stage_locally(library, options.name, default_directory() / file)
         snapshot, record = verified.snapshot, verified.record
         everyone, api_answers = read_hosts(app, verified, options.dead, say)
+        everyone = etcds.mark_strays(everyone)  # an undo must never start from a stray's data
         refuse_unfinished(app.reader, "etcd restore", everyone)
         # Every host that does not use an external etcd must have a member.
         hosts = {name: host for name, host in everyone.items() if not host.external}

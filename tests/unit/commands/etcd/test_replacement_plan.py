@@ -58,7 +58,7 @@ def test_old_member_stops_before_its_removal_and_the_new_one_votes_before_the_ap
 
 
 def test_alarm_is_cleared_right_after_its_member_is_removed():
-    made = replaced(without_api=True)
+    made = planner.replace("cp-3", replace(MEMBER, without_api=True), "cp-2", alarms=True)
     order = steps(made)
 
     assert order[order.index("cp-3 member.remove") + 1] == "cp-2 etcd.disarm"

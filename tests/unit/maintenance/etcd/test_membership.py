@@ -3,9 +3,8 @@
 import pytest
 
 from orchestrator.errors import Refused
-from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, serves
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, is_stray, main_cluster, serves
 from orchestrator.maintenance.etcd.membership import (
-    data_directory,
     has_quorum_without,
     initial_cluster,
     joins,
@@ -191,12 +190,6 @@ def test_a_manifest_whose_flag_is_not_in_a_line_of_its_own_is_refused():
     assert "on its own line" in caught.value.remedy
 
 
-def test_the_data_directory_is_the_one_of_its_volume_though_it_is_not_there():
-    assert data_directory(HEAD + TAIL) == "/var/lib/etcd"
-    assert data_directory(HEAD + TAIL.replace("name: etcd-data", "name: other")) == ""
-    assert data_directory("") == ""
-
-
 FIVE = tuple(member(number, name=f"cp-{number}") for number in range(1, 6))
 
 
@@ -258,3 +251,25 @@ def test_a_member_leaves_only_if_the_others_have_a_healthy_majority(members, wel
     facts = EtcdFacts(members, [status(n) for n in well], {client(n): "" for n in well})
 
     assert lacks_quorum_after(facts, removed) == said
+
+
+def status_of(cluster, revision):
+    return MemberStatus("https://198.18.0.1:2379", 1, "3.6.5", cluster=cluster, revision=revision)
+
+
+@pytest.mark.parametrize(
+    ("statuses", "main"),
+    [
+        ([], 0),
+        ([status_of(0, 900)], 0),
+        ([status_of(7, 900), status_of(8, 50), status_of(8, 50)], 8),
+        ([status_of(7, 3), status_of(8, 900), status_of(9, 5)], 8),
+    ],
+)
+def test_main_cluster_has_the_most_members_or_else_the_most_writes(statuses, main):
+    assert main_cluster(statuses) == main
+
+
+@pytest.mark.parametrize(("own", "cluster", "stray"), [(7, 8, True), (8, 8, False), (0, 8, False), (7, 0, False)])
+def test_unknown_cluster_id_is_not_a_different_one(own, cluster, stray):
+    assert is_stray(status_of(own, 1), cluster) is stray

@@ -1,0 +1,114 @@
+"""A member that lost its data has started a new, empty cluster at its old address."""
+
+import json
+
+import pytest
+
+from orchestrator.engine import runs
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.etcd.members import STRAY
+from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
+from tests.fakes.simulation import Simulation, kubeadm_cluster
+
+pytestmark = pytest.mark.slow
+NODES = ("cp-1", "cp-2", "cp-3")
+first_or_last = pytest.mark.parametrize("node", ["cp-1", "cp-3"])
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    site = kubeadm_cluster(planes=3)
+    site.leader = "cp-2"
+    return Simulation(site, tmp_path, monkeypatch)
+
+
+def last_plan():
+    return max(runs.journals(), key=lambda run: run.started).plan
+
+
+def snapshot_source():
+    return next(last_plan().steps_of(TakeSnapshot.Params)).node
+
+
+@first_or_last
+def test_etcd_status_names_the_stray_and_its_repair(cluster, node):
+    cluster.site.machines[node].etcd.lose_disk()
+
+    text = cluster.run("etcd status").out
+    document = json.loads(cluster.run("etcd status -o json").out)
+
+    assert "2 of 3 members healthy" in text
+    assert {member["node"]: member["health"] for member in document["members"]} == dict.fromkeys(NODES, "") | {
+        node: STRAY
+    }
+    [trouble] = document["troubles"]
+    assert f"orchestrator etcd replace-member {node}" in trouble
+
+
+@first_or_last
+def test_health_check_does_not_tolerate_a_stray_as_an_absent_member(cluster, node):
+    cluster.site.machines[node].etcd.lose_disk()
+    reader = cluster.site.reader()
+
+    [problem] = etcd_problems(reader, "cp-2", NODES, None)
+
+    assert node in problem
+    assert find_absent_members(reader, NODES) == {}
+
+
+@first_or_last
+def test_replacement_stops_the_stray_before_anything_else(cluster, node):
+    cluster.site.machines[node].etcd.lose_disk()
+
+    cluster.run(f"etcd replace-member {node} --yes")
+
+    assert [step.action for step in last_plan().steps()][:3] == ["member.stop", "member.stop", "etcd.snapshot"]
+    assert snapshot_source() != node
+    assert json.loads(cluster.run("etcd status -o json").out)["troubles"] == []
+
+
+def test_healthy_member_is_not_replaced_next_to_a_stray(cluster):
+    cluster.site.machines["cp-1"].etcd.lose_disk()
+
+    assert STRAY in " ".join(cluster.run("etcd replace-member cp-3 --yes", code=20).err.split())
+
+
+def test_unknown_hash_is_not_a_reason_to_restore(cluster):
+    cluster.site.machines["cp-3"].etcd.lose_disk()
+    cluster.site.machines["cp-1"].faults["hash"] = None
+
+    refusal = cluster.run("etcd replace-member cp-3 --yes", code=20).err
+
+    assert "cp-1" in refusal
+    assert "restore" not in refusal
+
+
+@first_or_last
+def test_backup_never_saves_the_stray(cluster, node):
+    cluster.site.machines[node].etcd.lose_disk()
+
+    cluster.run(f"etcd backup --via {node}", code=20)
+    cluster.run("etcd backup")
+
+    assert snapshot_source() != node
+
+
+def test_backup_refuses_a_lone_member_while_the_others_are_down(cluster):
+    cluster.run("etcd backup")
+    cluster.site.machines["cp-1"].etcd.lose_disk()
+    for name in ("cp-2", "cp-3"):
+        cluster.site.machines[name].stop_component("etcd")
+
+    assert "--via cp-1" in cluster.run("etcd backup", code=20).err
+
+
+def test_restore_suggests_a_replacement_and_does_not_keep_the_stray_for_its_undo(cluster):
+    cluster.run("etcd backup")
+    cluster.site.pass_time(60)
+    cluster.site.machines["cp-1"].etcd.lose_disk()
+
+    refusal = cluster.run("etcd restore last --yes", code=20).err
+    cluster.run("etcd restore last --yes --accept OneMemberLost")
+
+    assert "etcd replace-member cp-1" in refusal
+    assert snapshot_source() != "cp-1"
