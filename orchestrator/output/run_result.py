@@ -37,6 +37,7 @@ class StepShape(Shape):
     #: Stops and starts of the cluster: `power.record`, `power.taint`, `power.delete`, `power.halt`, `power.resign`,
     #: `power.unmount`, `power.flush`, `power.wake`, `power.server`, `power.nodes`, `power.admit`, `power.untaint`,
     #: `power.applications`, `power.forget`.
+    #: Removing a control plane node that has the site's own files also: `remove.files`.
     #: With a virtual IP for the API: `address.hand_over`, `address.start_keepalived`, `address.disable_keepalived`.
     #: Certificates: `certificates.begin`, `certificates.write`, `certificates.restart`, `certificates.kubeconfig`,
     #: `certificates.gate`, `certificates.publish`, `certificates.tokens`, `certificates.pods`, `certificates.finish`.

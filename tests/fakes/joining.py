@@ -3,6 +3,7 @@
 from pathlib import Path
 from types import SimpleNamespace
 
+from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import KUBERNETES
 from orchestrator.cluster.facts.queries import CLOCK, EDITED, LOOK, OTHER_DATA
@@ -10,11 +11,13 @@ from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiNotFound
-from orchestrator.kube.model import Node, NodeAddress, PodList
+from orchestrator.kube.model import Answer, Node, NodeAddress, PodList
+from orchestrator.maintenance.api_address.facts import ADDRESS
 from orchestrator.maintenance.etcd.queries import ETCD
 from orchestrator.maintenance.machines.add import steps
 from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
 from orchestrator.maintenance.packages.sources import DNF
+from orchestrator.maintenance.site.facts import PATHS
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.scripts import unchained
@@ -40,6 +43,10 @@ def node(name, role="", **changes):
     addresses = (NodeAddress("InternalIP", f"10.0.0.{name[-1]}"),)
     facts = {"ready": True, "unschedulable": False, "container_runtime": "containerd://1.7.24", "addresses": addresses}
     return Node(name, "", "", roles=(role,) if role else (), **facts | changes)
+
+
+def kubeconfig_of(server):
+    return f'clusters: [{{cluster: {{server: "{server}"}}}}]'
 
 
 def offers(version, *, update="@@update 0\n", key=""):
@@ -117,6 +124,9 @@ class Joining:
     def job_status(self, name, job):
         return self.jobs.get(job.step, JobStatus("absent"))
 
+    def ask_whether_up(self, name):
+        return Answer(alive=True, text="")
+
     def ask(self, name, query, *words):
         if query is LOOK:
             manifest = static_pod("etcd", f"--data-dir={self.data_dir}", mounts=[self.data_dir])
@@ -134,6 +144,9 @@ class Joining:
             OFFERS: self.offers,
             DNF.offers: self.own_offers,
             KUBELET_FLAGS: self.flags,
+            HOST_MANIFESTS: "",
+            PATHS: "@@end\n",
+            ADDRESS: "@@end\n",
         }
         if query in fixed:
             return fixed[query]
@@ -141,7 +154,8 @@ class Joining:
             reached = words[0] in self.listening if words[0].startswith("127.") else name not in self.unreached
             return "@@address\n 10.0.0.4\n" + ("@@reached\n" if reached else "")
         if query is CLUSTER:
-            found = {"endpoint": self.endpoint, "authority": self.pem, "kubelets": self.kubelets, "proxy": self.proxy}
+            found = {"authority": self.pem, "kubelets": self.kubelets}
+            found |= {"endpoint": kubeconfig_of(self.endpoint), "proxy": kubeconfig_of(self.proxy)}
             found |= {"token": "secret/x"} if words[0] in self.tokens else {}
             found |= {"node": words[1]} if words[1] in self.nodes_there else {}
             return _answer(found)

@@ -1,12 +1,16 @@
 """How a host joins the simulated cluster, and leaves it: `node add`, `node remove`, and machines that replace nodes."""
 
+import hashlib
 import json
+import posixpath
 
+from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS
 from orchestrator.maintenance.machines.add import steps as add
 from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
 from orchestrator.maintenance.machines.remove import steps as remove
+from orchestrator.maintenance.site.facts import PATHS, is_below
 from tests.fakes import scripts
-from tests.fakes.joining import BARE
+from tests.fakes.joining import BARE, kubeconfig_of
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart
 
@@ -18,11 +22,14 @@ class JoiningOnHost(HostPart):
         progress: How far `node add` got: `own`, `prepared`, `joining` and `joined`.
         clean: The host has no files of a node.
         reset_error: Why `kubeadm reset` fails.
+        site_files: Path -> content, for the operator's own files. A reset leaves them.
+        joined_with: kubeadm's JoinConfiguration. `collected`: the paths that it last packed for a new node.
     """
 
     def __init__(self, machine):
         super().__init__(machine)
         self.progress, self.clean, self.reset_error = set(), False, ""
+        self.site_files, self.joined_with, self.collected = {}, None, []
 
     def answers(self):
         return {
@@ -30,6 +37,8 @@ class JoiningOnHost(HostPart):
             CLUSTER: self._describe_cluster,
             ENDPOINT: lambda *_: section("address", text=self.machine.address) + section("reached"),
             KUBELET_FLAGS: lambda *_: "",
+            HOST_MANIFESTS: self._print_manifests,
+            PATHS: self._describe_paths,
             remove.LEFT: self._list_left,
             remove.SERVER: lambda: section("server", text=self.site.endpoint) + section("end"),
         }
@@ -44,6 +53,7 @@ class JoiningOnHost(HostPart):
             add.UNDO: self.uninstall,
             scripts.whole("maintenance/machines/add/run_kubectl.sh"): self.label,
             remove.STOP_API_SERVER: self.stop_api_server,
+            remove.DELETE_FILES: self.delete_files,
             remove.START_KUBELET: self.start_kubelet,
         }
 
@@ -55,8 +65,8 @@ class JoiningOnHost(HostPart):
     def _describe_cluster(self, token_id, node):
         site = self.site
         facts = {
-            "endpoint": site.endpoint,
-            "proxy": self.machine.proxy_server,
+            "endpoint": kubeconfig_of(site.endpoint),
+            "proxy": kubeconfig_of(self.machine.proxy_server),
             "authority": self.machine.files[f"{site.pki.directory}/ca.crt"].decode(),
             "kubelets": "",
         }
@@ -66,7 +76,28 @@ class JoiningOnHost(HostPart):
             facts["node"] = node
         return "".join(section(name, text=text) for name, text in facts.items()) + section("end")
 
-    def collect_files(self, **_):
+    def _print_manifests(self, *_):
+        directory, machine = "/etc/kubernetes/manifests", self.machine
+        texts = {path: text.decode() for path, text in machine.files.items() if posixpath.dirname(path) == directory}
+        texts |= {f"{directory}/{name}.yaml": machine.manifest(name) for name in machine.manifests}
+        return "".join(section("pod", path, text=text) for path, text in sorted(texts.items()))
+
+    def _describe_paths(self, *paths):
+        parts = []
+        for path in paths:
+            found = {name: text for name, text in self.site_files.items() if is_below(name, path)}
+            if found:
+                lines = (f"{hashlib.sha256(text).hexdigest()}  {name}" for name, text in found.items())
+                parts.append(section("path", path, text="\n".join(lines)))
+            if found and path not in found:
+                parts.append(section("directory", path, text="\n".join(found)))
+        return "".join([*parts, section("end")])
+
+    def delete_files(self, files, **_):
+        self.site_files = {name: text for name, text in self.site_files.items() if name not in files}
+
+    def collect_files(self, stdin, **_):
+        self.collected = stdin.decode().splitlines()
         return b"archive"
 
     def create_token(self, token_id, delete_node, stdin):
@@ -110,7 +141,9 @@ class JoiningOnHost(HostPart):
         if self.site.tokens.get(token_id) != secret:
             job.say("error execution phase preflight: couldn't validate the identity of the API Server", error=True)
             return 1
-        self.clean = False
+        self.clean, self.joined_with = False, settings
+        for path in [path for path in self.machine.files if path.startswith(f"/run/orchestrator-{plan}/pods/")]:
+            self.machine.files[f"/etc/kubernetes/manifests/{posixpath.basename(path)}"] = self.machine.files.pop(path)
         self.site.register(self.machine, plane="controlPlane" in settings)
         yield 5.0
         self.progress.add("joined")
@@ -139,7 +172,7 @@ class JoiningOnHost(HostPart):
     def start_kubelet(self, **_):
         self.machine.units.start("kubelet")
 
-    def _reset(self, job):
+    def _reset(self, job, **_):
         self.site.rules.resets(self.machine)
         yield 2.0
         if self.reset_error:

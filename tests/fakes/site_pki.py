@@ -17,6 +17,7 @@ from tests.fakes import scripts
 from tests.fakes.pki import CLIENT, KUBELET, MANIFESTS, PKI, Pair, embedded, kubeconfig_text
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart
+from tests.fakes.static_pods import static_pod
 
 _FLAGS = {
     "etcd": {"cert-file": "etcd/server.crt", "trusted-ca-file": "etcd/ca.crt"},
@@ -98,10 +99,10 @@ class ClusterPki:
         for name, pair in pairs.items():
             files |= pair.files(f"{pki}/{name}")
         for component, flags in _FLAGS.items():
-            lines = [f"    - --{flag}={self.link or pki}/{file}\n" for flag, file in flags.items()]
+            lines = [f"--{flag}={self.link or pki}/{file}" for flag, file in flags.items()]
             if component == "kube-apiserver":
-                lines.append(f"    - --advertise-address={machine.address}\n")
-            files[f"{MANIFESTS}/{component}.yaml"] = "".join(lines).encode()
+                lines.append(f"--advertise-address={machine.address}")
+            files[f"{MANIFESTS}/{component}.yaml"] = static_pod(component, *lines).encode()
         return files
 
     def resolve(self, path):
@@ -205,7 +206,7 @@ class PkiOnHost(HostPart):
                 parts.append(section("staged", name, text=content.decode()))
         return "".join(parts)
 
-    def describe(self):
+    def describe(self, *_uses):
         pki, files = self.site.pki, self.machine.files
         parts = [self.describe_stage(), section("clock", f"{self.site.wall() + self.machine.ahead_s:.0f}")]
         parts.append(section("pki", pki.directory))
@@ -234,7 +235,7 @@ class PkiOnHost(HostPart):
                 yield section("embedded", path, path, text=embedded(content, field).decode())
         elif kind == "yaml" and path.startswith(MANIFESTS):
             name, flags = stem.rpartition("/")[2], re.findall("- --(.*)", content.decode())
-            yield section("manifest", name, text="\n".join(flags))
+            yield section("manifest", name, text=static_pod(name, *(f"--{flag}" for flag in flags)))
             for flag in flags:
                 yield section("uses", name, self.site.pki.resolve(flag.partition("=")[2]))
         elif path.endswith(("ca.key", "sa.key")):
@@ -242,7 +243,7 @@ class PkiOnHost(HostPart):
         elif kind == "pub":
             yield section("public", text=content.decode())
 
-    def _list_members(self):
+    def _list_members(self, _data_dir):
         return section("members", text="\n".join(f"{each.peer} {each.name}" for each in self.site.members.values()))
 
     def _check(self, *binaries):

@@ -47,7 +47,7 @@ def new_contents(  # noqa: C901  a case for each edit
             case Edit.EMBED:
                 embed(path, "certificate-authority", change.value.encode())
             case Edit.POINT:
-                edit(path, f"--{SIGNER_FLAG}=", change.value.encode())
+                edit(path, rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)""", change.value.encode())
             case Edit.REMOVE:
                 files |= dict.fromkeys(filter(None, (leaves[path].key, path)))
             case Edit.ISSUE:

@@ -1,4 +1,5 @@
 # All certificates that the components of this host use, and those in the usual directories. No private key is printed.
+# $@ `POD=PATH` for each path that the manifest of a static pod mentions
 # Source: "PKI certificates and requirements" has kubeadm's paths. kubelet, `--cert-dir`: its own certificates are
 # `kubelet-client-current.pem`, `kubelet-server-current.pem`, and the self-signed `kubelet.crt`. k3s,
 # `pkg/daemons/control/ deps`: `server/tls` and `agent` below its directory.
@@ -51,9 +52,8 @@ describe_named() {
 list() {
   for file in "$pki"/*.crt "$pki"/etcd/*.crt /etc/kubernetes/*.conf; do echo "$file"; done
   echo /root/.kube/config
-  for file in "$pods"/*.y*ml; do
-    name=${file##*/}
-    [ ! -f "$file" ] || describe_named "${name%.*}" < "$file"
+  for use; do
+    [ ! -f "${use#*=}" ] || echo "${use#*=}" | describe_named "${use%%=*}"
   done
   node_units | while read -r program unit _; do
     flags=$(unit_words "$unit" | flags_of "$program")
@@ -75,14 +75,14 @@ heading clock "$(date +%s)"
 heading pki "$pki"
 for path in "$pki" /etc/kubernetes/pki; do resolve "$path"; resolve "$path/etcd"; done
 if find_rancher; then heading rancher "$rancher"; fi
-list | while read -r file user; do describe "$file" "$user"; done
+list "$@" | while read -r file user; do describe "$file" "$user"; done
 for name in etcd kube-apiserver kube-controller-manager; do
-  [ -f "$pods/$name.yaml" ] || continue
-  flags=$(tr -d "\"'\r" < "$pods/$name.yaml" | sed -n 's/^ *- *--//p' |
-    grep -E '^([a-z-]*file|[a-z-]*advertise-[a-z-]*|secure-port|service-cluster-ip-range)=')
-  heading manifest "$name"; printf '%s' "$flags" | body
-  echo "$flags" | sed -n 's#^[a-z-]*file=\(/.*\)/[^/]*$#\1#p' | sort -u | while read -r path; do resolve "$path"; done
+  [ ! -f "$pods/$name.yaml" ] || { heading manifest "$name"; body < "$pods/$name.yaml"; }
 done
+for use; do
+  path=${use#*=}
+  case $path in *.crt | *.key | *.pub | *.pem) echo "${path%/*}" ;; esac
+done | sort -u | while read -r path; do resolve "$path"; done
 for file in "$pki/ca.key" "$pki/etcd/ca.key" "$pki/front-proxy-ca.key" "$pki/sa.key"; do
   [ ! -f "$file" ] || heading key "$file" "$(digest "$file")"
 done

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.kube.pem import load_certificates
@@ -200,7 +201,7 @@ class HostCertificates:
     directories: Mapping[str, str]  # directory of certificates -> its path without symbolic links
     files: tuple[CertificateFile, ...]
     damaged: tuple[str, ...]  # files that should contain a certificate, but do not
-    flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags for files and addresses
+    flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags
     keys: Mapping[str, str]  # the private keys of CAs -> their SHA-256
     token_keys: str  # the public keys of service accounts, in PEM
     rancher: str  # `k3s`, `rke2` or ""
@@ -313,8 +314,7 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         elif section.text or not embedded:
             damaged.append(path)
     flags = {
-        section.words[0]: dict(line.split("=", 1) for line in section.text.splitlines())
-        for section in answer.get("manifest", ())
+        section.words[0]: dict(Manifest(section.words[0], section.text).flags) for section in answer.get("manifest", ())
     }
     return HostCertificates(
         node,

@@ -21,6 +21,7 @@ from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, BadUsage, OrchestratorError, OtherMachine, Refused
 from orchestrator.kube import wire
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.site.survey import read_pods
 from orchestrator.text import names
 from orchestrator.transport.locate import destination_of
 
@@ -136,7 +137,12 @@ def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
 
 def _members(app: Connection, found: Survey) -> list[Node]:
     """Find the control plane nodes in etcd's database file. kubeadm names each member after its node."""
-    answers = (sections(app.reader.ask(host.node, queries.MEMBERS)) for host in found.control_planes[:1])
+    answers = (
+        sections(app.reader.ask(host.node, queries.MEMBERS, pod.data_dir))
+        for host in found.control_planes[:1]
+        for pod in read_pods(app.reader, host.node)
+        if pod.path.endswith("/etcd.yaml")
+    )
     lines = [line.split() for answer in answers for line in answer.text("members").splitlines()]
     return [node_at(words[1], urlsplit(words[0]).hostname or "", control_plane=True) for words in lines if words[1:]]
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from orchestrator.cluster.facts.sections import define
 from orchestrator.shell import script
 
+#: The arguments are `POD=PATH` for the paths in the host's manifests.
 CERTIFICATES = define("certificates", script(__file__, "describe_host.sh"), 60.0)
 STAGE = define("certificates-stage", script(__file__, "describe_stage.sh"), 30.0)
 PENDING = define("certificates-pending", script(__file__, "is_pending.sh"), 30.0)
 SERVES = define("certificates-serves", script(__file__, "serves.sh"), 30.0)
+#: The argument is etcd's data directory.
 MEMBERS = define("certificates-members", script(__file__, "list_members.sh"), 120.0)
 #: The arguments are the binaries to look for.
 HOST_CHECK = define("certificates-host-check", script(__file__, "check_host.sh"), 30.0)

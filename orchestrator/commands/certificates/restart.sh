@@ -1,6 +1,6 @@
 # Restart the kubelet, and the static pods that read certificates. $1 the address of the `kubernetes` Service, or "";
 # $2 seconds that they have to stay up before the next host may follow; $3 `spare` if etcd keeps running.
-# note_peer.sh has recorded the target of the detour.
+# note_peer.sh has recorded the target of the detour, and the site's own pods.
 # The processes are terminated while the kubelet is stopped. A starting kubelet runs them again immediately, without a
 # back-off, and even without an API server.
 # Parameters: service steady_s spare_etcd?
@@ -15,13 +15,12 @@ set -u
 take_turn
 [ -e "$pending" ] || exit 0
 
-# The processes of other static pods that read a kubeconfig or a certificate, such as kube-vip.
-# Source: see processes.sh.
+{ read -r peer; read -r site_pods; } < "$pending"
+
+# The processes of the site's static pods, such as kube-vip. Source: see processes.sh.
 other_static_pods() {
-  grep -l -s -E -e '/etc/kubernetes/(pki|[a-z-]*\.conf)' -e "$pki" "$pods"/* | while read -r file; do
-    name=$(tr -d "\"'\r" < "$file" | sed -n 's/^  name: *//p' | sed 1q)
-    case $name in '' | etcd | kube-apiserver | kube-controller-manager | kube-scheduler) continue ;; esac
-    for pod in /var/log/pods/*_"$name"-*_*; do
+  for name in $site_pods; do
+    for pod in /var/log/pods/"$name"-*_*; do
       case ${pod##*_} in *[!0-9a-f]*) continue ;; esac
       grep -l -s "pod${pod##*_}" /proc/[0-9]*/cgroup | cut -d / -f 3 | while read -r process; do
         grep -q -s -x pause "/proc/$process/comm" || echo "$process"
@@ -48,7 +47,7 @@ is_back() {
 }
 
 at_exit 'start_kubelet; [ -z "$address" ] || end_detour'
-steady=$2 peer=$(cat "$pending") patience=$grace_s
+steady=$2 patience=$grace_s
 if [ -n "$address" ]; then
   api get --raw /readyz > /dev/null || patience=$short_grace_s
   end_detour

@@ -55,6 +55,8 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import HostError, Refused
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.maintenance.site.facts import certificate_readers, paths_in
+from orchestrator.maintenance.site.survey import read_pods
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -90,7 +92,9 @@ class CertificateParams(StepParams, frozen=True, kw_only=True):
 
 def read_host(reader: ClusterReader, node: str) -> HostCertificates:
     """Read the certificates of a host."""
-    return parse_host_certificates(node, reader.ask(node, queries.CERTIFICATES))
+    pods = (pod for pod in read_pods(reader, node) if pod.path.endswith((".yaml", ".yml", ".json")))
+    uses = [f"{pod.name}={path}" for pod in pods for path in paths_in(pod)]
+    return parse_host_certificates(node, reader.ask(node, queries.CERTIFICATES, *uses))
 
 
 def read_replacement(reader: ClusterReader, node: str) -> StagedReplacement:
@@ -325,9 +329,11 @@ class RestartReaders(Converge):
         if step.node in params.control_planes or params.peers:
             steady_s = NOTICE_S if params.peers else 0
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
-        # A resumed run finds the command by its arguments. The peer may differ by then, so it is passed in a file.
+        # A resumed run finds the command by its arguments. What may differ by then is passed in a file.
         if facts.trace != "running":
-            run_script(writer, step.node, "note_peer.sh", peer=peer if params.detour else "")
+            readers = certificate_readers(read_pods(writer, step.node), writer.layout(step.node).pki)
+            pods = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in readers)
+            run_script(writer, step.node, "note_peer.sh", peer=peer if params.detour else "", site_pods=pods)
         spare_etcd = ["spare"] if params.spare_etcd else []
         restart = script(__file__, "restart.sh")
         argv = invocation(restart, service=params.service, steady_s=str(steady_s), spare_etcd=spare_etcd)

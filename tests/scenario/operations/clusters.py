@@ -7,11 +7,13 @@ from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.pki import DAY_S, PKI
 from tests.fakes.resources import CONFIG_MAPS, NAMESPACES, WritableApi, item
 from tests.fakes.site_address import holders, use_virtual_ip
+from tests.fakes.static_pods import static_pod
 from tests.scenario.operations.nodes import is_drained, is_in_service
 from tests.scenario.operations.operation import THREE, Operation, killed
 
 ADD, UNDO = "node add new-1 --yes", "undo {run} --yes"
 STOP = "cluster stop --poweroff --yes"
+ENCRYPTION = "/etc/kubernetes/enc/enc.yaml"
 RESTORE = "resources restore export --yes"
 
 
@@ -22,6 +24,12 @@ def provide_a_host(simulation):
 
 def has_left(name):
     return lambda site: name not in site.nodes and site.spares[name].joining.clean
+
+
+def encrypt_secrets(simulation):
+    for machine in simulation.site.planes():
+        machine.joining.site_files[ENCRYPTION] = b"key"
+        machine.files["/etc/kubernetes/manifests/kms.yaml"] = static_pod("kms", mounts=[ENCRYPTION]).encode()
 
 
 def use_keepalived(simulation):
@@ -116,7 +124,12 @@ OPERATIONS = {
     "undo of a new node": Operation(
         UNDO, has_left("new-1"), killed(f"{ADD} --role worker", after="delete_token", first=provide_a_host)
     ),
-    "removal of a control plane node": Operation("node remove cp-1 --yes", has_left("cp-1"), site=THREE),
+    "removal of a control plane node": Operation(
+        "node remove cp-1 --yes",
+        lambda site: has_left("cp-1")(site) and not site.spares["cp-1"].joining.site_files,
+        encrypt_secrets,
+        site=THREE,
+    ),
     "undo of a removal": Operation(
         UNDO,
         lambda site: "cp-1" in site.members.names(),

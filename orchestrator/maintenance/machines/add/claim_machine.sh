@@ -18,3 +18,4 @@ if [ ! -e "$added/own" ]; then
 fi
 # A directory in memory, for what must not stay on a disk.
 mkdir -p -m 700 -- "$secrets"
+mkdir -p -- "$secrets/pods" "$secrets/patches"

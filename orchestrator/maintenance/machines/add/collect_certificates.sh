@@ -2,16 +2,17 @@
 # Source: kubeadm's documentation, "Creating Highly Available Clusters", "Manual certificate distribution": with these
 # files in place, `kubeadm join --control-plane` creates the others. External etcd also needs its client certificate.
 # `joinable.py` has refused clusters with another certificate directory.
+# Each line of the input is `copy PATH` or `create PATH`: one of the site's files or directories, which kubeadm does not
+# copy. `create` leaves out what a directory contains.
 . ./at_exit.sh
 set -- ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key
 [ -e /etc/kubernetes/manifests/etcd.yaml ] || set -- "$@" apiserver-etcd-client.crt apiserver-etcd-client.key
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
 cd /etc/kubernetes/pki || exit
-for file; do [ ! -e "$file" ] || echo "etc/kubernetes/pki/$file"; done > "$dir/list"
-# Files that the API server's manifest mounts, such as those for encryption and audits. kubeadm does not copy them.
-sed -n 's/^ *path: *\(\/[^ ]*\)$/\1/p' /etc/kubernetes/manifests/kube-apiserver.yaml | while read -r file; do
-  case $file in /etc/kubernetes/pki* | /etc/ssl* | /etc/pki* | /etc/ca-certificates* | /usr/*) continue ;; esac
-  case $file in /etc/*) [ ! -e "$file" ] || echo "${file#/}" ;; esac
-done >> "$dir/list"
-tar --create --dereference --file=- --directory=/ --files-from="$dir/list"
+for file; do [ ! -e "$file" ] || echo "etc/kubernetes/pki/$file"; done > "$dir/copy"
+: > "$dir/create"
+while read -r how path; do
+  [ ! -f "$path" ] && [ ! -d "$path" ] || printf '%s\n' "${path#/}" >> "$dir/$how"
+done
+tar --create --dereference --file=- --directory=/ --files-from="$dir/copy" --no-recursion --files-from="$dir/create"

@@ -1,7 +1,8 @@
 # $1 the minor version; $2 `files` if the new node gets no packages of Kubernetes
 # Print a tar archive with what a new node has to have like the others: the settings of the container runtime, the
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
-# Parameters: minor source?
+# The traits are `files` for binaries without packages, and `cgroupfs` and `swap` from the kubelet's configuration.
+# Parameters: minor traits...
 . ./at_exit.sh
 . ./cluster/facts/minors.sh
 . ./maintenance/machines/add/package_of.sh
@@ -9,7 +10,8 @@
 . ./maintenance/packages/containerd.sh
 . ./maintenance/machines/add/apt/collect.sh
 . ./maintenance/machines/add/dnf/collect.sh
-family=$(os_family)
+family=$(os_family) traits=" $* "
+has_trait() { case $traits in *" $1 "*) ;; *) false ;; esac; }
 command -v tar > /dev/null || { echo "this host has no tar: install it, then resume" >&2; exit 1; }
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
@@ -39,7 +41,7 @@ copy files /etc/systemd/system/containerd.service.d
 dumped() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
 containerd_dump > "$dir/dump"
 image=$(dumped 'sandbox|sandbox_image') registries=$(dumped config_path) plugins=$(dumped 'bin_dirs?') driver=true
-! grep -q -s '^cgroupDriver: *cgroupfs' "$kubelet_config" || driver=false
+! has_trait cgroupfs || driver=false
 cri='plugins."io.containerd.grpc.v1.cri"'
 cat > "$dir/plain.toml" << END
 version = 2
@@ -59,7 +61,7 @@ rm "$dir/dump"
 for plugin in /opt/cni/bin/loopback /usr/lib/cni/loopback; do
   package_of "$plugin"
 done | sort -u > "$dir/plugins"
-if [ "${2:-}" = files ]; then
+if has_trait files; then
   mkdir "$dir/$(uname -m)"
   for name in loopback portmap bridge ptp host-local bandwidth; do copy "$(uname -m)" "${plugins:-/opt/cni/bin}/$name"; done
 fi
@@ -68,5 +70,5 @@ for key in net/ipv4/ip_forward net/ipv6/conf/all/forwarding \
   net/bridge/bridge-nf-call-iptables net/bridge/bridge-nf-call-ip6tables; do
   ! grep -q -s '^1$' "/proc/sys/$key" || echo "$key"
 done > "$dir/kernel"
-! grep -q -s '^failSwapOn: false' "$kubelet_config" || : > "$dir/swap"
+! has_trait swap || : > "$dir/swap"
 tar --create --file=- --directory="$dir" .

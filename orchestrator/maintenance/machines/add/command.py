@@ -25,6 +25,8 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.api_address.facts import KUBE_VIP, ApiAddress
+from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.components.static_pods import find_misplaced_data
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.machines.add import plan as planner
@@ -39,6 +41,12 @@ from orchestrator.maintenance.machines.add.facts import (
     parse_cluster,
     parse_endpoint,
 )
+from orchestrator.maintenance.machines.add.inheritance import (
+    Inheritance,
+    etcd_directory_problem,
+    read_etcd_directory,
+    read_inheritance,
+)
 from orchestrator.maintenance.machines.add.joinable import find_source_node
 from orchestrator.maintenance.machines.add.steps import read_kubelet_flags, read_machine
 from orchestrator.maintenance.machines.distribution import refuse_rancher
@@ -47,7 +55,7 @@ from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFile
 from orchestrator.maintenance.packages.sources import DNF, FILES, SOURCES
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.output.text import count
+from orchestrator.output.text import count, wrapped
 from orchestrator.text import elapsed
 from orchestrator.transport.locate import node_at_destination, parse_destination
 
@@ -105,11 +113,20 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     machines = [with_files(machine, files, version) for machine in machines]
     names = tuple(node.name for node in planes)
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
-    return PreparedAddition(
-        planner.add_nodes(name, machines, request),
-        _summary(machines, request),
-        (*edited, *of_hosts, *_warnings(nodes, machines, cluster)),
-    )
+    summary, warnings = _summary(machines, request), (*edited, *of_hosts)
+    if options.role == planner.CONTROL_PLANE:
+        site = read_inheritance(reader, names, machines[0].host, machines[0].address)
+        address = find_address(reader, names, f"https://{cluster.endpoint}")
+        summary += _describe_inheritance(site, source.name)
+        warnings += tuple(f"the static pod {file} is not copied, because {why}" for file, why in site.lacking.items())
+        warnings += _warnings(nodes, machines, cluster, address)
+    return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
+
+
+def _describe_inheritance(site: Inheritance, source: str) -> str:
+    lists = {"Static pods": site.pods, "Files": site.files}
+    lines = (f"{label} from {source}: {', '.join(listed)}" for label, listed in lists.items() if listed)
+    return "".join(f"{part}\n" for line in lines for part in wrapped(line, 2))
 
 
 def _summary(machines: Sequence[planner.NewMachine], request: planner.AddRequest) -> str:
@@ -249,8 +266,8 @@ def _machines(
             found = f"it has the same hostname as {names[state.name]}: {state.name}", "give each host a unique name"
         if not found and not reached[host][0]:
             found = f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
-        if not found and not needs.plane:
-            found = _local_proxy_problem(reader, host, cluster)
+        if not found:
+            found = _role_problem(reader, host, cluster, needs)
         late_s = clocks[plane] - clocks[host]
         if not found and abs(late_s) > CLOCK_ERROR_S:
             how = "behind" if late_s > 0 else "ahead of"
@@ -275,6 +292,12 @@ def _reach(reader: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
     """Return whether a host can connect to `HOST[:PORT]`, and its own address on that route."""
     place = urlsplit(f"//{endpoint}")
     return parse_endpoint(reader.ask(host, ENDPOINT, place.hostname or "", str(place.port or 443)))
+
+
+def _role_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: RoleNeeds) -> tuple[str, str] | None:
+    if needs.plane:
+        return etcd_directory_problem(*read_etcd_directory(reader, host))
+    return _local_proxy_problem(reader, host, cluster)
 
 
 def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin) -> tuple[str, str] | None:
@@ -346,14 +369,17 @@ def _source_of_packages(
     return tuple(f"{plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
 
 
-def _warnings(nodes: Sequence[Node], machines: Sequence[planner.NewMachine], cluster: ClusterToJoin) -> tuple[str, ...]:
+def _warnings(
+    nodes: Sequence[Node], planes: Sequence[planner.NewMachine], cluster: ClusterToJoin, address: ApiAddress | None
+) -> tuple[str, ...]:
     """Return what the operator has to do about new control plane nodes."""
-    planes = [m for m in machines if m.role == planner.CONTROL_PLANE]
-    if not planes:
-        return ()
     warnings = []
     host = urlsplit(f"//{cluster.endpoint}").hostname
-    if host not in {name for n in nodes for name in (n.name, *(a.address for a in n.addresses))}:
+    if address and address.managers:
+        if KUBE_VIP not in address.managers.values():
+            new = ", ".join(m.name for m in planes)
+            warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
+    elif host not in {name for n in nodes for name in (n.name, *(a.address for a in n.addresses))}:
         new = ", ".join(f"{m.address}:6443" for m in planes)
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
     total = len(planes) + sum(node.control_plane for node in nodes)

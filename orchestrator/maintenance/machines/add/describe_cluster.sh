@@ -7,12 +7,9 @@ set -u
 api() { own_api --request-timeout=10s "$@"; }
 api get --raw /readyz > /dev/null 2>&1 || exit 0
 # Source: kubeadm, `kubeadm join`: it reads the cluster's endpoint from this ConfigMap, which the token signs.
-heading endpoint
-api -n kube-public get configmap cluster-info -o 'jsonpath={.data.kubeconfig}' 2> /dev/null |
-  sed -n 's/^ *server: *//p' | body
-heading proxy
-api -n kube-system get configmap kube-proxy -o 'jsonpath={.data.kubeconfig\.conf}' 2> /dev/null |
-  sed -n 's/^ *server: *//p' | body
+ask endpoint api -n kube-public get configmap cluster-info -o 'jsonpath={.data.kubeconfig}'
+ask proxy api -n kube-system get configmap kube-proxy -o 'jsonpath={.data.kubeconfig\.conf}'
+ask own-kubelet cat "$kubelet_config"
 ask authority cat "$pki/ca.crt"
 ask runtime package_of "$(command -v containerd)"
 ask selinux getenforce

@@ -1,6 +1,7 @@
 # $1 the plan's name
 . ./maintenance/machines/add/places.sh
 . ./cluster/facts/frame.sh
+. ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/processes.sh
 . ./maintenance/components/occupied.sh
 . ./maintenance/system/os_family.sh
@@ -32,7 +33,7 @@ zones() {
 }
 if [ ! -e "$added/own" ] && systemctl is-active --quiet firewalld; then ask firewalld zones; fi
 [ ! -e /sys/class/net/cni0 ] || heading bridge
-ask authority sh -c 'sed -n "s/^ *certificate-authority-data: *//p" /etc/kubernetes/kubelet.conf | base64 -d'
+ask authority kubeconfig_pem /etc/kubernetes/kubelet.conf certificate-authority
 heading others
 for other in "$state"/*/added/own; do
   [ ! -e "$other" ] || [ "$other" = "$added/own" ] || echo "$other" | cut -d / -f 5

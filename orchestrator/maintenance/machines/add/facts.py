@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from orchestrator import suggest
 from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.host import cgroup_version, go_architecture
+from orchestrator.cluster.facts.kubeadm import load_configuration
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node
@@ -234,6 +235,8 @@ class ClusterToJoin:
     runtime: str = ""  # the package of the control plane's containerd; "" if it came without one
     cgroup_v1: bool = False  # the kubelet configuration allows cgroup v1
     resolver: str = ""  # `resolvConf` in the kubelet configuration
+    cgroupfs: bool = False  # the control plane's kubelet does not use systemd's cgroup driver
+    swap: bool = False  # the control plane's kubelet allows swap
     enforcing: bool = False  # the control plane enforces SELinux
     firewalld: bool = False  # the control plane runs firewalld
     local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
@@ -244,21 +247,30 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
     parts = sections(answer)
     if "end" not in parts:
         raise FactUnreadable(f"{node}: its API server does not respond", remedy=suggest.orchestrator("status"))
-    settings = parts.text("kubelets")
-    resolver = re.search(r"^resolvConf: *(/\S+)", settings, re.MULTILINE)
-    proxy = parts.text("proxy")
+    settings = load_configuration(parts.text("kubelets")) or {}
+    own_settings = load_configuration(parts.text("own-kubelet")) or {}
+    proxy = _server_in(parts.text("proxy"))
     return ClusterToJoin(
-        endpoint=parts.text("endpoint").removeprefix("https://").rstrip("/"),
+        endpoint=_server_in(parts.text("endpoint")).removeprefix("https://").rstrip("/"),
         ca_pem=parts.text("authority"),
         token=bool(parts.text("token")),
         node=bool(parts.text("node")),
         runtime=parts.text("runtime"),
-        cgroup_v1=bool(re.search(r"^failCgroupV1: *false", settings, re.MULTILINE)),
-        resolver=resolver[1] if resolver else "",
+        cgroup_v1=settings.get("failCgroupV1") is False,
+        resolver=str(settings.get("resolvConf") or ""),
+        cgroupfs=own_settings.get("cgroupDriver") == "cgroupfs",
+        swap=own_settings.get("failSwapOn") is False,
         enforcing=parts.text("selinux") == "Enforcing",
         firewalld="firewalld" in parts,
         local_proxy=proxy.removeprefix("https://").rstrip("/") if is_loopback_url(proxy) else "",
     )
+
+
+def _server_in(kubeconfig: str) -> str:
+    try:
+        return str((load_configuration(kubeconfig) or {})["clusters"][0]["cluster"]["server"])
+    except (LookupError, TypeError):
+        return ""
 
 
 def dual_stack_addresses(node: Node) -> tuple[str, ...]:

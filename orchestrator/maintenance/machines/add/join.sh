@@ -24,4 +24,8 @@ if [ -e "$secrets/certificates.tar" ]; then
   tar --extract --file="$secrets/certificates.tar" --directory=/ --same-owner
 fi
 kubeadm join --config "$secrets/join.yaml"
+# The site's static pods come last: the kubelet would create a directory in place of a kubeconfig that is still missing.
+for file in "$secrets"/pods/*; do
+  [ ! -f "$file" ] || put "$file" "$pods/${file##*/}"
+done
 sync_host; : > "$added/joined"; sync_notes

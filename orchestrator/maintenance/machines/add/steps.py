@@ -36,6 +36,7 @@ from orchestrator.kube.versions import minor
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.membership import members_of_node, unhealthy_members
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.machines.add import inheritance
 from orchestrator.maintenance.machines.add.facts import (
     CLUSTER,
     KUBELET_FLAGS,
@@ -128,8 +129,11 @@ class PrepareMachine(Converge):
                 _check_machine(writer, step)
             run.guard()
             _claim(writer, step)
-            collect = invocation(SETTINGS, minor=minor(version), source=["files"] if p.files else [])
-            done = run_command(writer, p.control_planes[0], collect, timeout_s=SHORT_S, private=True)
+            plane = p.control_planes[0]
+            cluster = parse_cluster(plane, writer.ask(plane, CLUSTER, token_id(step), step.node))
+            traits = {"files": p.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.swap}
+            collect = invocation(SETTINGS, minor=minor(version), traits=[name for name, has in traits.items() if has])
+            done = run_command(writer, plane, collect, timeout_s=SHORT_S, private=True)
             _write(writer, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
         if p.files:
             argv = invocation(PREPARE, plan=p.plan, version="", release=str(version))
@@ -263,10 +267,26 @@ class JoinCluster(Converge):
         flags = read_kubelet_flags(writer, step.node, plane, cluster)
         pins = _pins(cluster.ca_pem)
         settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
-        _write(writer, step, f"/run/orchestrator-{p.plan}/join.yaml", json.dumps(settings).encode())
-        if p.control_plane:  # last: the keys of the cluster do not stay on a host because something else has failed
-            shared = run_command(writer, plane, invocation(CERTIFICATES), timeout_s=SHORT_S, private=True)
-            _write(writer, step, f"/run/orchestrator-{p.plan}/certificates.tar", shared.stdout)
+        files = _control_plane_files(writer, step, settings) if p.control_plane else {}
+        # The keys of the cluster come last, so that they do not stay on a host because something else has failed.
+        for name, content in {"join.yaml": json.dumps(settings).encode(), **files}.items():
+            _write(writer, step, f"/run/orchestrator-{p.plan}/{name}", content)
+
+
+def _control_plane_files(
+    writer: ClusterWriter, step: Step[JoinCluster.Params], settings: dict[str, Any]
+) -> dict[str, bytes]:
+    """Return the other files that join.sh needs for a control plane node, and add what that takes to `settings`."""
+    p = step.params
+    directory, entries = inheritance.read_etcd_directory(writer, step.node)
+    if entries and not inheritance.etcd_directory_problem(directory, entries):
+        settings["nodeRegistration"]["ignorePreflightErrors"].append(inheritance.directory_check(directory))
+    site = inheritance.read_inheritance(writer, p.control_planes, step.node, p.address)
+    files = {f"pods/{name}": text.encode() for name, text in site.pods.items()}
+    lines = [*(f"copy {path}\n" for path in site.files), *(f"create {path}\n" for path in site.directories)]
+    argv, stdin = invocation(CERTIFICATES), "".join(lines).encode()
+    shared = run_command(writer, p.control_planes[0], argv, stdin=stdin, timeout_s=SHORT_S, private=True)
+    return {**files, "certificates.tar": shared.stdout}
 
 
 def read_kubelet_flags(reader: ClusterReader, host: str, plane: str, cluster: ClusterToJoin) -> dict[str, str]:

@@ -34,9 +34,11 @@ from orchestrator.maintenance.forecast.survey import read_nodes, survey
 from orchestrator.maintenance.machines.distribution import refuse_rancher
 from orchestrator.maintenance.machines.remove import plan as planner
 from orchestrator.maintenance.machines.remove.plan import RemoveRequest, RemoveTarget
+from orchestrator.maintenance.machines.remove.site_files import find_site_files
 from orchestrator.maintenance.machines.remove.steps import (
     LEFT,
     SERVER,
+    DeleteSiteFiles,
     LeaveEtcd,
     ResetHost,
     ask_api_servers,
@@ -83,6 +85,10 @@ def prepare(
         _refuse_last_holder(address, names)
         warnings += api_address.describe(address, names)
         request = replace(request, api_address=address)
+        for plane in targets:
+            files, notes = find_site_files(reader, plane, [node.name for node in staying if node.control_plane])
+            targets[plane] = replace(targets[plane], files=files)
+            warnings += notes
     ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
     name = runs.plan_name(planner.KIND, app.clock.wall())
     return PreparedRemoval(planner.remove(name, ordered, request), tuple(warnings))
@@ -99,7 +105,10 @@ def summary(plan: Plan, cluster: str) -> str:
     if disabled := [step.node for step in plan.steps_of(DisableKeepalived.Params)]:
         steps.append(f"Disable keepalived ({', '.join(disabled)})")
     if is_reachable:
-        steps += ["Clean the host with kubeadm reset", "Delete the Node object"]
+        steps.append("Clean the host with kubeadm reset")
+        if files := dict.fromkeys(path for step in plan.steps_of(DeleteSiteFiles.Params) for path in step.params.files):
+            steps.append("\n     ".join(["Delete these files, which a remaining node also has:", *files]))
+        steps.append("Delete the Node object")
     else:
         steps.append("Delete the Node object and its pods; the host is not reset")
     accepted = [] if is_reachable else [UNREACHABLE]

@@ -1,4 +1,5 @@
 . ./cluster/facts/frame.sh
+. ./cluster/facts/kubeconfig.sh
 set -u
-ask server sed -n 's/^ *server: *//p' /etc/kubernetes/kubelet.conf
+ask server kubeconfig_value /etc/kubernetes/kubelet.conf server
 heading end

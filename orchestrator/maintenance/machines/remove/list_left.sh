@@ -14,4 +14,6 @@ done
 for name in kube-apiserver kube-controller-manager kube-scheduler etcd; do ! runs "$name" || heading left "$name"; done
 systemctl is-active --quiet kubelet || heading halted
 command -v kubeadm > /dev/null || heading lacks kubeadm
+for file in $kubelet_env_files; do ask kubelet-flags cat "$file"; done
+for file in /var/lib/kubelet/instance-config.yaml "$kubelet_config"; do ask kubelet-config cat "$file"; done
 heading end

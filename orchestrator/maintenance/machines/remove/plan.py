@@ -16,6 +16,7 @@ from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.machines.remove.steps import (
     DeleteNode,
+    DeleteSiteFiles,
     LeaveEtcd,
     ResetHost,
     ReturnNode,
@@ -44,6 +45,7 @@ class RemoveTarget:
     peers: tuple[str, ...] = ()  # the member's peer URLs
     ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
     answers: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
+    files: tuple[str, ...] = ()  # the site's files that are deleted from the host
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,8 @@ def remove_steps(
         yield build.step(name, ResetHost.Params(drained=drained, takes_out=True), RESET_S)
         if has_keepalived and not target.ids:
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
+        if target.files:
+            yield build.step(name, DeleteSiteFiles.Params(files=target.files), FILE_S)
         yield build.step(name, TidyHost.Params(), FILE_S)
     # The host's address is in the Node object, so a hook on the node cannot come after its deletion.
     after = request.hooks.after_steps(build, name)

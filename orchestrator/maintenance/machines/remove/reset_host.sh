@@ -1,20 +1,19 @@
 # Undo `kubeadm init` or `kubeadm join`, and remove what `kubeadm reset` leaves: kubeconfig files of this cluster, the
 # configuration of the network plugin, and the network rules of kube-proxy. Rules and files of others stay.
 # Source: Kubernetes' documentation, "kubeadm reset", the sections on cleaning up.
+# With several container runtimes on the host, kubeadm has to be told which one the kubelet uses.
+# Parameters: socket?
 . ./cluster/facts/layout.sh
+socket=${1:-}
 
 # A kubeconfig for this cluster contains this cluster's CA, and no other.
 ca=$(base64 -w 0 "$pki/ca.crt" 2> /dev/null || true)
 for home in $(getent passwd | cut -d: -f6 | sort -u); do
   file=$home/.kube/config
   if [ -z "$ca" ] || [ ! -f "$file" ]; then continue; fi
-  [ "$(sed -n 's/^ *certificate-authority-data: *//p' "$file" | sort -u)" != "$ca" ] || rm -f -- "$file"
+  case $(cat "$file") in *certificate-authority*certificate-authority*) ;; *"$ca"*) rm -f -- "$file" ;; esac
 done
 
-# With several container runtimes on the host, kubeadm has to be told which one the kubelet uses.
-# Source: kubeadm, `DetectCRISocket`. Old versions write a flag of the kubelet, new ones a line of its configuration.
-socket=$(cat $kubelet_env_files /var/lib/kubelet/instance-config.yaml "$kubelet_config" \
-  2> /dev/null | sed -n -E 's/.*(--container-runtime-endpoint=|containerRuntimeEndpoint: *)"?([^" ]+).*/\2/p' | sed 1q)
 kubeadm reset --force --cleanup-tmp-dir ${socket:+"--cri-socket=$socket"} || exit
 
 rm -rf -- /etc/cni/net.d/* /var/lib/cni

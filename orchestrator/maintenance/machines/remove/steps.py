@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -12,7 +13,8 @@ from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
-from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.engine.actions import Converge, StepContext, Tools
@@ -36,6 +38,7 @@ from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.eviction.cordon_steps import CordonFacts, RestoreScheduling
 from orchestrator.maintenance.packages.steps import job_status, run_job
 from orchestrator.maintenance.rolling.volume_steps import GRACE_S, AwaitDetach
+from orchestrator.maintenance.site.survey import list_paths
 from orchestrator.shell import invocation, script
 
 #: Kubernetes files and processes on a host: none after a reset. No arguments.
@@ -49,6 +52,7 @@ KUBELET = "/etc/kubernetes/kubelet.conf"
 STOP_API_SERVER = script(__file__, "stop_api_server.sh")
 START_KUBELET = ("systemctl", "start", "kubelet")
 RESET = script(__file__, "reset_host.sh")
+DELETE_FILES = script(__file__, "delete_files.sh")
 
 
 def repair_api_hint() -> str:
@@ -173,6 +177,7 @@ class ResetHost(Converge):
         trace: str  # the `JobStatus.state` of the reset
         rc: int
         unschedulable: bool
+        socket: str = ""  # of the kubelet's container runtime
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer, job = sections(reader.ask(step.node, LEFT)), job_status(reader, step)
@@ -186,6 +191,7 @@ class ResetHost(Converge):
             trace=job.state,
             rc=job.rc,
             unschedulable=reader.node(step.node).unschedulable,
+            socket=cri_socket(answer),
         )
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
@@ -205,9 +211,48 @@ class ResetHost(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         # A successful reset is repeated if Kubernetes files or processes came back.
-        done = run_job(writer, step, invocation(RESET), run, restart=facts.trace == "ended")
+        # A resumed run finds the command by its arguments, and the reset deletes the files that have the socket.
+        socket = run.before.get("socket") if run.before else facts.socket
+        argv = invocation(RESET, socket=socket) if socket else invocation(RESET)
+        done = run_job(writer, step, argv, run, restart=facts.trace == "ended")
         remedy = f"find out why `kubeadm reset` fails on {step.node}, then resume"
         check_result(writer.host(step.node), done, remedy=remedy)
+
+
+def cri_socket(left: Sections) -> str:
+    """Return the socket of the kubelet's container runtime from the answer to `LEFT`; "" if it is not set."""
+    # Source: kubeadm, `DetectCRISocket`. Old versions write a flag of the kubelet, new ones its configuration.
+    flags = "\n".join(section.text for section in left.get("kubelet-flags", ()))
+    sockets = re.findall(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", flags, re.MULTILINE)
+    for section in left.get("kubelet-config", ()):
+        sockets.append((load_configuration(section.text) or {}).get("containerRuntimeEndpoint"))
+    return str(next(filter(None, sockets), ""))
+
+
+class DeleteSiteFiles(Converge):
+    """Delete the site's settings that `kubeadm reset` leaves, such as the keys for encryption at rest."""
+
+    name = "remove.files"
+    label = "delete the site's files"
+
+    class Params(StepParams, frozen=True):
+        """`files`: those of which a remaining control plane node had an identical copy."""
+
+        files: tuple[str, ...]
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        left: list[str] = []
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(left=list(list_paths(reader, step.node, step.params.files).existing))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed(f"delete {', '.join(facts.left)}") if facts.left else Done("deleted")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        remedy = f"delete {', '.join(facts.left)} on {step.node}, then resume"
+        run_command(writer, step.node, invocation(DELETE_FILES, files=facts.left), timeout_s=60.0, remedy=remedy)
 
 
 class DeleteNode(Converge):

@@ -8,6 +8,8 @@ import pytest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.certificates import queries
 from orchestrator.commands.certificates.facts import parse_host_certificates
+from orchestrator.maintenance.site.facts import paths_in
+from orchestrator.maintenance.site.survey import read_pods
 from orchestrator.shell import script
 from tests.fakes.pki import CLIENT, KUBELET, PKI, Pair, encoded
 from tests.fakes.shellhost import ShellHost
@@ -31,7 +33,8 @@ def with_unit(host, program, flags=""):
 
 
 def described(host):
-    return host.do(queries.CERTIFICATES.script)
+    uses = [f"{pod.name}={path}" for pod in read_pods(host, "cp-1") for path in paths_in(pod)]
+    return host.do(queries.CERTIFICATES.script, *uses)
 
 
 def with_input(host, name, lines, *words):

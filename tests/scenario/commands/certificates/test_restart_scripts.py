@@ -35,12 +35,23 @@ def test_static_pods_restart_once_while_the_kubelet_is_stopped(host, spare, stop
 
 def test_restart_continues_without_a_detour_if_iptables_rejects_it(host):
     host.program("iptables", "false")
-    host.invoke("commands/certificates/note_peer.sh", peer="198.18.0.2:6443")
+    host.invoke("commands/certificates/note_peer.sh", peer="198.18.0.2:6443", site_pods="")
 
     done = restart(host)
 
     assert (done.returncode, len(host.calls("kill"))) == (0, len(ORDER))
     assert "no detour" in done.stdout
+
+
+def test_site_pod_that_reads_a_certificate_stops_before_the_api_server(host):
+    uid = "ab" * 16
+    host.write(f"/var/log/pods/kube-system_kube-vip-cp-1_{uid}/kube-vip/0.log")
+    host.start("kube-vip", cgroup=f"0::/kubepods/besteffort/pod{uid}/1")
+    host.invoke("commands/certificates/note_peer.sh", peer="", site_pods="kube-system_kube-vip")
+
+    assert restart(host).returncode == 0
+
+    assert host.calls("kill") == [f"kill -TERM {name}" for name in ("kube-vip", *ORDER)]
 
 
 def test_cas_are_published_as_valid_patches(host):

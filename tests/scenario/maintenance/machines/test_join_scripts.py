@@ -49,3 +49,13 @@ def test_kubeadm_reset_gets_the_cri_socket(host):
     resets = [line for line in host.calls() if line.startswith("kubeadm reset")]
     assert len(resets) == 2
     assert all(" --cri-socket unix:///run/containerd/containerd.sock " in line for line in resets)
+
+
+def test_the_sites_static_pods_appear_only_after_kubeadm_has_finished(host):
+    manifest = "/etc/kubernetes/manifests/kube-vip.yaml"
+    host.write("/run/orchestrator-add-1/pods/kube-vip.yaml", "kind: Pod")
+    host.program("kubeadm", f"[ ! -e {manifest} ]")
+
+    host.do(JOIN, "add-1")
+
+    assert host.read(manifest) == "kind: Pod"

@@ -76,9 +76,9 @@ def host(tmp_path):
 def prepare(plane, host):
     """Carry the settings of the control plane to the host, and use them there."""
 
-    def prepare(*, check=True):
+    def prepare(*traits, check=True):
         archive = host.path("/var/lib/orchestrator/add-1/added/cluster.tar")
-        archive.write_bytes(plane.execute(command_line(SETTINGS, ["1.36"])).stdout)
+        archive.write_bytes(plane.execute(command_line(SETTINGS, ["1.36", *traits])).stdout)
         done = host.execute(invocation(PREPARE, plan="add-1", version="1.36.3-*"))
         assert done.returncode == 0 or not check, (done.stdout + done.stderr).decode()
         return done
@@ -158,10 +158,8 @@ def test_runtime_is_pointed_to_the_new_settings_if_its_unit_names_another_file(h
     assert not drop_ins.exists()
 
 
-def test_the_runtime_has_the_cgroup_driver_of_the_kubelets(plane, host, prepare):
-    plane.write("/var/lib/kubelet/config.yaml", "cgroupDriver: cgroupfs\n")
-
-    prepare()
+def test_the_runtime_has_the_cgroup_driver_of_the_kubelets(host, prepare):
+    prepare("cgroupfs")
 
     assert "SystemdCgroup = false" in host.read("/etc/containerd/config.toml")
 
@@ -314,10 +312,8 @@ def test_swap_stays_off_after_a_reboot_and_undo_turns_it_on(host, prepare):
     assert host.read("/on") == "/dev/sda3\n"
 
 
-def test_swap_stays_if_the_kubelets_of_the_cluster_allow_it(plane, host, prepare):
-    plane.write("/var/lib/kubelet/config.yaml", "failSwapOn: false\n")
-
-    prepare()
+def test_swap_stays_if_the_kubelets_of_the_cluster_allow_it(host, prepare):
+    prepare("swap")
 
     assert not host.path("/etc/systemd/system/swap.target").exists()
 

@@ -4,7 +4,8 @@ import base64
 
 import pytest
 
-from orchestrator.maintenance.machines.remove.steps import RESET
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.maintenance.machines.remove.steps import LEFT, RESET, cri_socket
 from tests.fakes.shellhost import ShellHost
 
 RULES = r"""*nat
@@ -87,7 +88,9 @@ def test_kubeconfig_is_removed_only_if_it_has_no_other_cluster(host):
 def test_kubeadm_gets_the_kubelets_cri_socket(host, file, text):
     host.write(f"var/lib/kubelet/{file}", text)
 
-    host.reset()
+    host.program("systemctl")
+
+    host.run(RESET, cri_socket(sections(host.ask("cp-1", LEFT))))
 
     assert (host.root / "kubeadm").read_text() == "reset --force --cleanup-tmp-dir --cri-socket=unix:///run/x.sock\n"
 

@@ -18,6 +18,7 @@ from orchestrator.maintenance.machines.add.facts import (
     parse_flags,
     parse_machine,
 )
+from tests.fakes.joining import kubeconfig_of
 
 BARE = {
     "name": "Node-4", "system": "Debian GNU/Linux 12 (bookworm)", "family": "apt", "init": "systemd", "cpus": "2",
@@ -149,12 +150,13 @@ def test_truncated_output_is_an_error():
 
 def test_cluster_endpoint_and_settings_are_parsed():
     settings = "@@kubelets\n resolvConf: /run/x.conf\n failCgroupV1: false\n@@runtime\n containerd\n"
-    known = parse_cluster(
-        "cp-1", f"{settings}@@endpoint\n https://api.example:6443\n@@authority\n PEM\n@@token\n secret/x\n@@end\n"
-    )
+    settings += '@@own-kubelet\n {"cgroupDriver": "cgroupfs", "failSwapOn": false}\n'
+    endpoint = kubeconfig_of("https://api.example:6443")
+    known = parse_cluster("cp-1", f"{settings}@@endpoint\n {endpoint}\n@@authority\n PEM\n@@token\n secret/x\n@@end\n")
 
     assert (known.endpoint, known.ca_pem, known.token, known.node) == ("api.example:6443", "PEM", True, False)
     assert (known.runtime, known.cgroup_v1, known.resolver) == ("containerd", True, "/run/x.conf")
+    assert (known.cgroupfs, known.swap) == (True, True)
 
 
 def test_api_server_reachability_is_parsed():
@@ -180,7 +182,7 @@ def test_a_host_that_still_boots_may_change_its_name():
     [("https://localhost:6443", "localhost:6443"), ("https://[::1]:6443/", "[::1]:6443"), ("https://api:6443", "")],
 )
 def test_kube_proxys_server_counts_only_on_loopback(server, local_proxy):
-    assert parse_cluster("cp", f"@@proxy\n {server}\n@@end\n").local_proxy == local_proxy
+    assert parse_cluster("cp", f"@@proxy\n {kubeconfig_of(server)}\n@@end\n").local_proxy == local_proxy
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,67 @@
+"""What a new control plane node gets from the others, besides what `kubeadm join` writes."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.kubeadm import data_dir
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
+from orchestrator.maintenance.site.facts import copy_for, take_inventory
+from orchestrator.maintenance.site.survey import list_paths, read_inventory
+from orchestrator.transport.locate import network_address
+
+#: The root of a file system has this directory, so kubeadm rejects a fresh disk. Source: kubernetes/kubeadm#2127.
+_LOST_AND_FOUND = "lost+found"
+
+
+@dataclass(frozen=True, slots=True)
+class Inheritance:
+    """The site's own static pods and files. The texts may contain secrets."""
+
+    pods: Mapping[str, str]  # file name -> manifest
+    files: tuple[str, ...]  # the files and directories to copy from the first control plane node
+    directories: tuple[str, ...]  # those to create without their contents
+    lacking: Mapping[str, str]  # the file name of each static pod that is not copied -> why
+
+
+def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, address: str) -> Inheritance:
+    """Return what the host with this address gets from the control plane nodes `peers`."""
+    sites = run_all(peers, lambda node: read_inventory(reader, node))
+    addresses = {node: network_address(reader.node(node)) for node in peers}
+    by_name = {node: {pod.pod_name: pod for pod in site.pods} for node, site in sites.items()}
+    pods, lacking = {}, {}
+    for name, pod in {name: pod for node in reversed(peers) for name, pod in by_name[node].items()}.items():
+        text, why = copy_for({node: (addresses[node], by_name[node].get(name)) for node in peers}, address)
+        if text:
+            pods[posixpath.basename(pod.path)] = text
+        else:
+            lacking[posixpath.basename(pod.path)] = why
+
+    source = sites[peers[0]]
+    copied = [pod for pod in source.pods if posixpath.basename(pod.path) in pods]
+    # Outside of /etc/kubernetes, a pod may mount what belongs to each host. So nothing is overwritten there.
+    wanted = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
+    present = list_paths(reader, host, wanted).existing
+    files = (*source.settings, *(path for path in wanted if path not in present))
+    return Inheritance(pods, files, source.directories, lacking)
+
+
+def read_etcd_directory(reader: ClusterReader, host: str) -> tuple[str, tuple[str, ...]]:
+    """Return etcd's data directory, or "" for an external etcd, and the first names in it on a new host."""
+    directory = data_dir(reader.kubeadm_configuration())
+    return directory, list_paths(reader, host, [directory] if directory else []).entries.get(directory, ())
+
+
+def etcd_directory_problem(directory: str, entries: Sequence[str]) -> tuple[str, str] | None:
+    """Return why kubeadm would reject etcd's data directory, and the remedy."""
+    if others := [name for name in entries if name != _LOST_AND_FOUND]:
+        return f"{directory} is not empty: it contains {others[0]}", f"on that host, move everything out of {directory}"
+    return None
+
+
+def directory_check(directory: str) -> str:
+    """Return the name of kubeadm's check that a directory is empty. Source: kubeadm 1.34, `DirAvailableCheck`."""
+    return f"DirAvailable-{directory.replace('/', '-')}"
