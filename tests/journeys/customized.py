@@ -9,7 +9,7 @@ from pathlib import Path
 
 import yaml
 
-from lab import images, systempackages
+from lab import images, keepalived, systempackages
 from tests.lab.real import lab, until
 
 MANIFESTS = "/etc/kubernetes/manifests"
@@ -107,7 +107,7 @@ def add_login(site, *hosts):
 
 
 def customize(site):
-    """Edit the control plane nodes one at a time, then the first worker's kubelet, and CoreDNS."""
+    """Edit the control plane nodes one at a time, give them a virtual IP, then edit a worker's kubelet and CoreDNS."""
     add_login(site, *site.planes, *site.workers)
     site.access.ssh(site.planes[-1], _MOVE_ETCD_TO_A_DISK)
     for host in site.planes:
@@ -117,6 +117,10 @@ def customize(site):
         for component in FLAGS:
             _edit_manifest(site, host, component)
         until(f"the edits on {host}", lambda host=host: not _missing_flags(site, host) and _is_ready(site, host), 600)
+
+    # The second node holds the address, because that is the one that a journey reboots.
+    keepalived.install(site.real.cluster, [site.planes[1], site.planes[0], *site.planes[2:]])
+    until("the API on its virtual IP", lambda: site.real.attempt("get", "--raw=/readyz").returncode == 0)
 
     worker = site.workers[0]
     site.access.ssh(worker, f"echo 'maxPods: {MAX_PODS}' >> /var/lib/kubelet/config.yaml; systemctl restart kubelet")
@@ -156,6 +160,11 @@ def lost_settings(site, control_plane_nodes):
         yield from (f"{host}: {flag} is gone" for flag in _missing_flags(site, host))
         if not site.access.ssh(host, "pgrep -f 'busybox slee[p] 86400' || true"):
             yield f"{host}: the static pod {OWN_POD} is not running"
+    for host in site.planes:
+        if site.access.ssh(host, "systemctl is-active keepalived || true").strip() != "active":
+            yield f"{host}: keepalived is not running"
+        if site.access.ssh(host, "systemctl list-timers --no-legend 'orchestrator-*'").strip():
+            yield f"{host}: a timer of the handover is left"
     if not site.access.ssh(site.planes[-1], "mountpoint -q /var/lib/etcd && ls /var/etcd-disk/member || true"):
         yield f"{site.planes[-1]}: etcd's data is not on its own disk"
 

@@ -26,8 +26,9 @@ def update_two_hosts(journey):
     for host in hosts:
         lab("packages", host, "older")
 
-    journey.run(f"orchestrator os-upgrade {' '.join(hosts)}")
+    screen = journey.run(f"orchestrator os-upgrade {' '.join(hosts)}")
 
+    assert f"moves away from {hosts[1]}" in screen.confirmation, "the virtual IP was not found"
     for host in hosts:
         assert journey.site.access.ssh(host, "dpkg-query -W -f '${Version}' lab-plain") == systempackages.NEWER
 
