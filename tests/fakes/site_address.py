@@ -56,7 +56,8 @@ class AddressOnHost(HostPart):
         if self.manager == KEEPALIVED:
             parts.append(section("unit", text="active" if self.runs else "inactive"))
             parts.append(section("enabled", text="enabled" if self.enabled else "disabled"))
-            parts.append(section("keepalived-words", text=VIRTUAL_IP + ("\ntrack_script" if self.checks_api else "")))
+            words = ["virtual_ipaddress", VIRTUAL_IP, "}", *(["track_script"] if self.checks_api else [])]
+            parts.append(section("keepalived-words", text="\n".join(words)))
         if self.timer is not None:
             parts.append(section("timer"))
         return "".join([*parts, section("end")])

@@ -24,6 +24,7 @@ ask enabled systemctl is-enabled keepalived
 [ -z "$(programs keepalived)" ] || heading keepalived
 # Source: keepalived.conf(5): `#` and `!` begin comments.
 heading keepalived-words
-find -L /etc/keepalived -type f -name '*.conf' -exec cat {} + 2> /dev/null | sed -e 's/[#!].*//' -e '/pass/d' |
-  tr -s ' \t\r{}/' '\n' | grep -E '^([0-9a-fA-F]*[.:][0-9a-fA-F.:]+|nopreempt|track_(script|process|file))$' | body
+find -L /etc/keepalived -type f -name '*.conf' -exec cat {} + 2> /dev/null |
+  sed -e 's/[#!].*//' -e 's/auth_pass[[:space:]]*[^[:space:]]*//' -e 's/}/ } /g' | tr -s ' \t\r{/' '\n' |
+  grep -x -E '[0-9a-fA-F]*[.:][0-9a-fA-F.:]+|[}]|virtual_ipaddress.*|nopreempt|track_(script|process|file)' | body
 heading end

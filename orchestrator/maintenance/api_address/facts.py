@@ -51,7 +51,9 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
             endpoints.setdefault(address, int(port[1]) if port else _HTTPS_PORT)
 
     words = parts.text("keepalived-words").split()
-    configured = _addresses(words)
+    # Other blocks have the addresses of nodes, such as `unicast_peer`.
+    blocks = re.findall(r"virtual_ipaddress\w* ([^}]*)", " ".join(words))
+    configured = _addresses(" ".join(blocks).split())
     runs, paused = parts.text("unit") == "active", "timer" in parts
     managers = {}
     if runs or paused:

@@ -12,6 +12,7 @@ vrrp_instance api {{
   authentication {{ auth_pass 12.34 }}
   virtual_ipaddress {{ {VIP}/24 dev eth0 }}
   ! virtual_ipaddress {{ 198.18.0.101 }}
+  unicast_peer {{ 198.18.0.12 }}
   # nopreempt
 }}
 """

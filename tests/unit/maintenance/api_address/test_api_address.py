@@ -13,7 +13,7 @@ from tests.fakes.services import section
 from tests.fakes.world import FLAGS
 
 VIP = "198.18.0.100"
-CONFIGURED = section("keepalived-words", text=VIP)
+CONFIGURED = section("keepalived-words", text=f"virtual_ipaddress\n{VIP}\n}}")
 BOTH = {"cp-1": "keepalived", "cp-2": "keepalived"}
 
 
