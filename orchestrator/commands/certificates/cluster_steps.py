@@ -6,7 +6,10 @@ import json
 from datetime import datetime
 from typing import Any
 
+import yaml
+
 from orchestrator import suggest
+from orchestrator.cluster.facts.kubeadm import load_configuration
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.certificates import hints, queries
@@ -130,7 +133,19 @@ class PublishCas(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         if not facts.broken:
-            run_script(writer, step.node, "publish.sh")
+            answer = sections(writer.ask(step.node, queries.PUBLISHED))
+            patch = cluster_info_patch(answer.text("cluster-info"), answer.text("ca"))
+            run_script(writer, step.node, "publish.sh", lines=[patch])
+
+
+def cluster_info_patch(kubeconfig: str, encoded_cas: str) -> str:
+    """Return the merge patch that puts these CAs into the kubeconfig of cluster-info; "" if there is none."""
+    document = load_configuration(kubeconfig)
+    if not document or not encoded_cas:
+        return ""
+    for entry in document.get("clusters") or ():
+        entry.setdefault("cluster", {})["certificate-authority-data"] = encoded_cas
+    return json.dumps({"data": {"kubeconfig": yaml.safe_dump(document)}})
 
 
 class RenewTokens(Converge):

@@ -2,3 +2,5 @@
 . ./commands/certificates/published.sh
 set -u
 section unpublished unpublished
+section cluster-info value kube-public cluster-info kubeconfig
+section ca encoded_ca

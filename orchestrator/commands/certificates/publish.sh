@@ -1,3 +1,4 @@
+# The input is the merge patch for cluster-info, or nothing if the cluster has none.
 # Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/published.sh
 set -u
@@ -5,8 +6,7 @@ put() {
   text=$(printf '%s\n' "$4" | sed 's/[\\"]/\\&/g' | awk '{ printf "%s\\n", $0 }')
   kube patch configmap -n "$1" "$2" --type=merge -p "{\"data\":{\"$3\":\"$text\"}}"
 }
-info=$(value kube-public cluster-info kubeconfig) || exit
-[ -z "$info" ] || put kube-public cluster-info kubeconfig \
-  "$(printf '%s\n' "$info" | sed "s#\(certificate-authority-data: \).*#\1$(encoded_ca)#")" || exit
+read -r patch
+[ -z "$patch" ] || kube patch configmap -n kube-public cluster-info --type=merge -p "$patch" || exit
 put kube-system extension-apiserver-authentication client-ca-file "$(cat "$pki/ca.crt")" &&
   put kube-system extension-apiserver-authentication requestheader-client-ca-file "$(cat "$pki/front-proxy-ca.crt")"

@@ -8,7 +8,7 @@ same() { [ "$(echo "$1" | sort)" = "$(sort "$2")" ]; }
 encoded_ca() { base64 -w 0 "$pki/ca.crt"; }
 unpublished() {
   info=$(value kube-public cluster-info kubeconfig) || return
-  case $info in '' | *"certificate-authority-data: $(encoded_ca)"[!A-Za-z0-9+/=]*) ;; *) echo cluster-info ;; esac
+  case $info in '' | *[!A-Za-z0-9+/=]"$(encoded_ca)"[!A-Za-z0-9+/=]*) ;; *) echo cluster-info ;; esac
   for pair in client-ca-file=ca.crt requestheader-client-ca-file=front-proxy-ca.crt; do
     trusted=$(value kube-system extension-apiserver-authentication "${pair%=*}") || return
     same "$trusted" "$pki/${pair#*=}" || echo extension-apiserver-authentication

@@ -4,9 +4,12 @@
 . ./maintenance/components/stop.sh
 . ./cluster/facts/node_programs.sh
 release_lease() {
-  lease=/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager
-  own_api --request-timeout=2s get --raw "$lease" | sed "s/\"holderIdentity\":\"$(hostname)_[^\"]*\",//" |
-    own_api --request-timeout=2s replace --raw "$lease" -f - > /dev/null
+  set -- --request-timeout=2s -n kube-system
+  holder=$(own_api "$@" get lease kube-controller-manager -o 'jsonpath={.spec.holderIdentity}')
+  case $holder in "$(hostname)"_*) ;; *) return ;; esac
+  field='"path":"/spec/holderIdentity"'
+  own_api "$@" patch lease kube-controller-manager --type=json \
+    -p "[{\"op\":\"test\",$field,\"value\":\"$holder\"},{\"op\":\"remove\",$field}]" > /dev/null
 }
 # A lease that is not released leaves the cluster without a leader for 15 s. Also, systemd would wait up to 90 s for the
 # API server to exit.

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from orchestrator.commands.certificates.cluster_steps import cluster_info_patch
 from tests.fakes.controlplanehost import ControlPlaneHost
 
 PENDING = "/run/orchestrator-certificates"
@@ -57,13 +58,13 @@ def test_site_pod_that_reads_a_certificate_stops_before_the_api_server(host):
 def test_cas_are_published_as_valid_patches(host):
     for name in ("ca", "front-proxy-ca"):
         host.write(f"/etc/kubernetes/pki/{name}.crt", f"{name}\nsecond line\n")
-    host.program("kubectl", """case $* in *" get "*) echo '    certificate-authority-data: "old"' ;; esac""")
+    patch = cluster_info_patch('{"clusters": [{"cluster": {"certificate-authority-data": "old"}}]}', "Y2EK")
 
-    assert host.invoke("commands/certificates/publish.sh").returncode == 0
+    assert host.invoke("commands/certificates/publish.sh", stdin=f"{patch}\n").returncode == 0
 
     patches = [json.loads(call.partition(" -p ")[2]) for call in host.calls("kubectl") if " patch " in call]
     assert [patch["data"] for patch in patches] == [
-        {"kubeconfig": "    certificate-authority-data: Y2EKc2Vjb25kIGxpbmUK\n"},
+        {"kubeconfig": "clusters:\n- cluster:\n    certificate-authority-data: Y2EK\n"},
         {"client-ca-file": "ca\nsecond line\n"},
         {"requestheader-client-ca-file": "front-proxy-ca\nsecond line\n"},
     ]

@@ -9,7 +9,9 @@ from tests.fakes.shellhost import ShellHost
 
 REBOOT = scripts.whole("maintenance/system/reboot.sh")
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
-RELEASED = 'put {"spec":{"leaseDurationSeconds":15}}'
+_HOLDER = {"path": "/spec/holderIdentity"}
+_PATCH = [{"op": "test", **_HOLDER, "value": "cp-1_1b2c"}, {"op": "remove", **_HOLDER}]
+RELEASED = f"patch {json.dumps(_PATCH, separators=(',', ':'))}"
 #: /units lists the services. One that is told to stop stays `deactivating` until it is killed.
 SYSTEMCTL = """
 case $* in
@@ -27,7 +29,9 @@ def host(tmp_path):
     made.write("/etc/kubernetes/admin.conf")
     made.program("systemctl", SYSTEMCTL)
     made.program("hostname", "echo cp-1")
-    made.program("kubectl", 'case $* in *" get "*) cat /lease ;; *) echo "put $(cat)" >> /calls ;; esac')
+    made.program(
+        "kubectl", 'case $* in *" get "*) cat /lease ;; *) for last; do :; done; echo "patch $last" >> /calls ;; esac'
+    )
     return made
 
 
@@ -43,10 +47,9 @@ def with_service(host, unit, program):
 
 def rebooted(host, *words, holder=""):
     """Return what the script changed, in order."""
-    spec = {"holderIdentity": holder, "leaseDurationSeconds": 15}
-    host.write("/lease", json.dumps({"spec": spec}, separators=(",", ":")))
+    host.write("/lease", holder)
     host.do(REBOOT, *words)
-    return [call for call in host.calls("systemctl", "kill", "put") if " show " not in call and " list-" not in call]
+    return [call for call in host.calls("systemctl", "kill", "patch") if " show " not in call and " list-" not in call]
 
 
 def test_a_control_plane_node_releases_its_leases_before_it_reboots(host):
@@ -66,7 +69,14 @@ def test_a_control_plane_node_releases_its_leases_before_it_reboots(host):
 def test_the_leadership_of_another_host_stays(host, holder):
     with_static_pods(host)
 
-    assert f'put {{"spec":{{"holderIdentity":"{holder}","leaseDurationSeconds":15}}}}' in rebooted(host, holder=holder)
+    assert not [change for change in rebooted(host, holder=holder) if change.startswith("patch")]
+
+
+def test_kube_vip_exits_before_the_api_server(host):
+    with_static_pods(host)
+    host.start_static_pod("kube-vip")
+
+    assert rebooted(host)[:2] == ["systemctl stop kubelet", "kill -TERM kube-vip"]
 
 
 def test_a_worker_only_reboots(host):
