@@ -16,8 +16,8 @@ from orchestrator.text import names
 
 #: `Finding.where` of findings about the whole cluster.
 CLUSTER = "cluster"
-#: Notes that are shown even without `-v`, because they report the result of a check that took a while.
-_ALWAYS_SHOWN = frozenset({"DataTried"})
+#: Notes that are shown even without `-v`, because the user has waited for them, or asked for them.
+_ALWAYS_SHOWN = frozenset({"DataTried", "KeptEdits"})
 _MAX_DETAIL_LINES = 40
 
 
@@ -101,7 +101,7 @@ def findings_text(
         name = f"{finding.check}, accepted" if waived else finding.check
         lines += wrapped(f"{finding.severity.upper()}  {name} ({names([f.where for f in group])}): {finding.text}", 4)
         if verbose or finding.severity is not Severity.WARNING:
-            lines += [f"    | {line}" for line in finding.detail.splitlines()[:_MAX_DETAIL_LINES]]
+            lines += [f"    | {line}" for line in _detail_lines(finding, verbose=verbose)]
         if waived:
             continue
         for number, line in enumerate(finding.remedy.splitlines()):
@@ -109,6 +109,13 @@ def findings_text(
         if can_accept and finding.severity is Severity.ERROR:
             lines.append(f"    to continue anyway: {_accept_flag(finding)}")
     return "\n".join(lines)
+
+
+def _detail_lines(finding: Finding, *, verbose: bool) -> list[str]:
+    lines = finding.detail.splitlines()
+    if verbose or len(lines) <= _MAX_DETAIL_LINES:
+        return lines
+    return [*lines[:_MAX_DETAIL_LINES], f"... and {len(lines) - _MAX_DETAIL_LINES} more; use -v to see them"]
 
 
 def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:

@@ -1,33 +1,80 @@
-"""What an upgrade would write into the cluster, as a real API server answers for it: nothing is stored."""
+"""What an upgrade would do to the addons, according to the real kubeadm and a real API server."""
 
 import json
 
 import pytest
 
-from orchestrator.cluster.facts import queries
-from orchestrator.shell import command_line
-from tests.fakes.shellhost import ShellHost
-from tests.fakes.situations import found, only, situation
+from orchestrator.commands.upgrade.edits import read_edits
+from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.edits import patches, queries
+from orchestrator.maintenance.edits.settings import describe
+from tests.fakes.kubeadmhost import NEW, NODE, OLD, KubeadmHost
+from tests.fakes.situations import at
+from tests.fakes.situations import plane as control_plane_node
 
-pytestmark = pytest.mark.api
+pytestmark = [pytest.mark.api, pytest.mark.essential]
 
-DEPLOYMENT = """apiVersion: apps/v1
-kind: Deployment
-metadata:
-  name: coredns
-  namespace: kube-system
-spec:
-  selector: {matchLabels: {k8s-app: kube-dns}}
-  template:
-    metadata: {labels: {k8s-app: kube-dns}}
-    spec:
-      containers:
-      - name: coredns
-        image: registry.k8s.io/coredns:v1.12.1
-        resources: {limits: {memory: MEMORY}}
-"""
-SETTINGS = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion: v1.36.3\n"
 MESSAGE = "every container needs limits"
+ROLE = "node-role.kubernetes.io/control-plane"
+EDIT = [
+    {"op": "add", "path": f"/spec/template/spec/nodeSelector/{ROLE.replace('/', '~1')}", "value": ""},
+    {"op": "add", "path": "/spec/template/spec/tolerations/-", "value": {"key": "infra", "operator": "Exists"}},
+    {"op": "replace", "path": "/spec/template/spec/containers/0/resources/limits/memory", "value": "512Mi"},
+    {"op": "replace", "path": "/spec/replicas", "value": 0},
+]
+EDITS = [
+    "coredns",
+    "  resources.limits.memory: 512Mi (kubeadm: 170Mi)",
+    f'  nodeSelector.{ROLE}: ""',
+    "  tolerations[key=infra,operator=Exists]",
+]
+
+
+def kubectl(host, *arguments, document=None):
+    command = 'kubectl --kubeconfig=/etc/kubernetes/admin.conf -n kube-system "$@"'
+    return host.do(command, *arguments, stdin=json.dumps(document) if document else "")
+
+
+def write_coredns(host, verb, files=None):
+    """Like kubeadm, but without pods, which other tests would see."""
+    deployment = host.kubeadm()[0].render(["coredns"], files or {})["coredns"]
+    deployment["spec"]["replicas"] = 0
+    kubectl(host, verb, "--field-manager=kubeadm", "-f", "-", document=deployment)
+
+
+def compare(host):
+    facts = at(control_plane_node(NODE), parse(host.version))
+    return read_edits(host, [facts], host.kubeadm_configuration(), (Stage(parse(NEW), workers=True),), "")
+
+
+@pytest.fixture
+def host(plane, tmp_path):
+    made = KubeadmHost(tmp_path)
+    made.shares_network = True
+    made.shared_directories += (plane.kubectl.resolve().parent, plane.kubeconfig.parent)
+    made.write("/etc/kubernetes/admin.conf", plane.kubeconfig.read_text())
+    made.path("/usr/bin/kubectl").symlink_to(plane.kubectl.resolve())
+    made.write_manifests()
+    write_coredns(made, "create")
+    yield made
+    kubectl(made, "delete", "deployment/coredns")
+
+
+def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
+    unedited = compare(host)
+    kubectl(host, "patch", "deployment/coredns", "--type=json", "--patch", json.dumps(EDIT))
+    found = compare(host).addons
+    host.install(NEW)
+    during_a_trial = compare(host).addons
+
+    write_coredns(host, "replace", patches.patch_files(found.edits, during_a_trial.planned, {}))
+
+    assert (unedited.addons.edits, unedited.addons.problem, unedited.rejected_job) == ((), "", "")
+    assert unedited.absent_addons == ("kube-proxy",)
+    assert describe(found.keepable) == describe(during_a_trial.edits) == EDITS
+    upgraded = queries.read_addons(host, NODE)["coredns"]
+    assert all(edit.holds_in(upgraded) for edit in found.edits)
+    assert upgraded["spec"]["template"] != found.current["coredns"]["spec"]["template"], f"CoreDNS is that of {OLD}"
 
 
 def policy():
@@ -37,48 +84,28 @@ def policy():
     version = "admissionregistration.k8s.io/v1"
     checks = {
         "matchConstraints": {"resourceRules": [rule]},
+        "matchConditions": [{"name": "own", "expression": "request.namespace == 'kube-system'"}],
         "validations": [{"expression": limits, "message": MESSAGE}],
     }
     binding = {"policyName": "limits", "validationActions": ["Deny"]}
-    yield {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": checks}
-    yield {"apiVersion": version, "kind": f"{kind}Binding", "metadata": metadata, "spec": binding}
+    items = [
+        {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": checks},
+        {"apiVersion": version, "kind": f"{kind}Binding", "metadata": metadata, "spec": binding},
+    ]
+    return {"apiVersion": "v1", "kind": "List", "items": items}
 
 
-def test_lost_settings_and_a_policy_message_come_from_the_api_server(plane, world, tmp_path):
-    shell = ShellHost(tmp_path)
-    shell.shares_network, shell.shared_directories = True, (plane.kubectl.resolve().parent, plane.kubeconfig.parent)
-    shell.write("/etc/kubernetes/admin.conf", plane.kubeconfig.read_text())
-    shell.path("/usr/bin/kubectl").symlink_to(plane.kubectl.resolve())
-    host, kubeadm = shell.machine(), shell.path("/usr/bin/kubeadm")
-    new = DEPLOYMENT.replace("MEMORY", "170Mi")
-    kubeadm.write_text(
-        f"#!/bin/sh\ncase $* in *images*) echo registry.k8s.io/pause:3.10 ;; *coredns*) cat <<'END'\n---{new}---\n"
-        "kind: Service\nEND\nesac\n"
-    )
-    kubeadm.chmod(0o755)
-    kubectl = ["kubectl", "--kubeconfig=/etc/kubernetes/admin.conf"]
-    objects = [SETTINGS, DEPLOYMENT.replace("MEMORY", "512Mi"), *map(json.dumps, policy())]
-    objects[0] = json.dumps({
-        "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kubeadm-config", "namespace": "kube-system"},
-        "data": {"ClusterConfiguration": SETTINGS},
-    })  # fmt: skip
-
-    def ask():
-        done = host.run(command_line(queries.ADDONS.script, ["v1.36.3", ""]), timeout_s=60.0)
-        assert done.rc == 0, done.stderr
-        return situation(addons=done.text)
-
-    for text in objects:
-        assert host.run([*kubectl, "apply", "-f", "-"], timeout_s=60.0, stdin=text.encode()).rc == 0
-    warn = [*kubectl, "label", "namespace", "kube-system", "pod-security.kubernetes.io/warn"]
-    host.run([*warn[:-1], f"{warn[-1]}=restricted"], timeout_s=60.0)
+def test_policy_that_rejects_the_health_check_job_is_quoted_without_warnings(host, world):
+    warn = "pod-security.kubernetes.io/warn"
+    kubectl(host, "apply", "-f", "-", document=policy())
+    kubectl(host, "label", "namespace", "kube-system", f"{warn}=restricted")
     try:
-        world.until("the policy to be enforced", lambda: found(ask(), "CreateJob"))
-        made = ask()
+        world.until("the policy to be enforced", lambda: compare(host).rejected_job)
+        found = compare(host)
     finally:
-        host.run([*warn[:-1], f"{warn[-1]}-"], timeout_s=60.0)
-        for text in objects:
-            host.run([*kubectl, "delete", "-f", "-"], timeout_s=60.0, stdin=text.encode())
+        kubectl(host, "label", "namespace", "kube-system", f"{warn}-")
+        kubectl(host, "delete", "-f", "-", document=policy())
 
-    assert only(made, "EditedAddons").detail.endswith('limits.memory: "512Mi" -> "170Mi"')
-    assert MESSAGE in only(made, "CreateJob").text
+    assert MESSAGE in found.rejected_job
+    assert "Warning" not in found.rejected_job
+    assert found.rejected_addons == {}

@@ -41,6 +41,7 @@ from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView
 from tests.fakes.crash import Life
 from tests.fakes.scripts import named, unchained
 from tests.fakes.site_answers import answer
+from tests.fakes.site_edits import KUBELET_CONFIGURATION
 from tests.fakes.site_etcd import Data
 from tests.fakes.site_machines import ENDPOINT, KEYS, FakeMachine, snapshot_of
 from tests.fakes.site_members import Members
@@ -105,6 +106,7 @@ class FakeSite(FakeCluster):
         super().__init__(clock)
         self.kept = kept
         self.kubernetes = self.addons = version
+        self.edited_addons = {}  # name -> its Deployment or DaemonSet
         self.stored = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion:\n"
         self.machines, self.spares = {}, {}
         self.members, self.pki, self.leases = Members(self), ClusterPki(self), SiteLeases(self)
@@ -458,7 +460,7 @@ class FakeSiteView(FakeView):
 
     def component_configuration(self, component):
         with self._asked(component):
-            return ""
+            return yaml.safe_dump(KUBELET_CONFIGURATION) if component == "kubelet" else ""
 
     def object_counts(self):
         with self._asked("stored"):
@@ -586,7 +588,7 @@ class FakeHost:
             elif argv[0].endswith("kubectl") and "kubeadm-config" in argv:
                 rc, out, err = self._life.effect(("configure", self.name), lambda: self._site.configure(stdin))
             elif query:
-                rc, out, err = 0, self._answer(query, argv[4:]).encode(), b""
+                rc, out, err = 0, self._answer(query, argv[4:], stdin).encode(), b""
             else:
                 what = self._name_of(argv)
                 self._site.arguments += argv[4:]
@@ -602,7 +604,7 @@ class FakeHost:
             return handler.__name__
         return SHORT.get(argv[2], "sh") if argv[0] == "sh" else argv[0]
 
-    def _answer(self, query, words):
+    def _answer(self, query, words, stdin):
         now = self._site.clock.wall()
         lasting = query is queries.API and float(words[0]) > 0
         # Observation starts right after a probe, but another observer may already have advanced the clock.
@@ -610,7 +612,7 @@ class FakeHost:
         if not lasting:
             self._site.last_asked = now
         self.machine.looks[query.name] += 1
-        return answer(self.machine, query, words, since)
+        return answer(self.machine, query, words, since, stdin)
 
     def read(self, path, *, timeout_s):
         with self._reached():

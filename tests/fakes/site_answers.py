@@ -36,12 +36,12 @@ STRAY_ID = 0x5757
 RAFT_INDEX = 100
 
 
-def answer(machine, query, words, since):
+def answer(machine, query, words, since, stdin=b""):
     """Return the answer. A query that observes the host for a while starts at `since`."""
     if query in machine.answers:
         return machine.answers[query]()
     if query in machine.part_answers:
-        return machine.part_answers[query](*words)
+        return machine.part_answers[query](*words, **({"stdin": stdin} if stdin else {}))
     answers = {
         queries.LOOK: lambda: _look(machine),
         queries.EXAMINE: lambda: _examine(machine),
@@ -76,7 +76,6 @@ def answer(machine, query, words, since):
         OFFERS: lambda: _offers(machine, *words),
         apt_scripts.PREFLIGHT: lambda: section("preflight", "0") + section("end", text="done"),
         queries.OTHER_DATA: lambda: _other_data(machine, *words),
-        queries.ADDONS: lambda: section("job"),
         FIND_IMAGE: lambda: "".join(section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         READ_PROXY_SERVER: lambda: section("server", text=machine.proxy_server),

@@ -32,6 +32,7 @@ from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 from tests.fakes.scripts import named, unchained
 from tests.fakes.site_address import AddressOnHost
+from tests.fakes.site_edits import EditsOnHost
 from tests.fakes.site_etcd import EtcdOnHost
 from tests.fakes.site_joining import JoiningOnHost
 from tests.fakes.site_own_api import OwnApiOnHost
@@ -176,7 +177,7 @@ class FakeMachine:
         start_delay_s: Component -> how long it takes to respond after its process has started.
         crash_log: The last line that its API server logs before it exits; "" if it stays up.
         missing_binaries: Those that are not installed.
-        etcd, joining, pki, power, units: Its other parts; see `HostPart`.
+        edits, etcd, joining, pki, power, units: Its other parts; see `HostPart`.
     """
 
     def __init__(self, site, name, address, version):
@@ -225,11 +226,12 @@ class FakeMachine:
         self.etcd, self.joining, self.pki = EtcdOnHost(self), JoiningOnHost(self), PkiOnHost(self)
         self.power, self.units, self.rebuild = PowerOnHost(self), UnitsOnHost(self), RebuildOnHost(self)
         self.virtual_ip = AddressOnHost(self)
+        self.edits = EditsOnHost(self)
         self._gone = []
 
     @cached_property
     def parts(self):
-        others = (self.virtual_ip, OwnApiOnHost(self), SigningKeysOnHost(self))
+        others = (self.edits, self.virtual_ip, OwnApiOnHost(self), SigningKeysOnHost(self))
         return (self.etcd, self.joining, self.pki, self.power, self.units, self.rebuild, *others)
 
     @cached_property
@@ -304,6 +306,7 @@ class FakeMachine:
             "etcd": (f"--data-dir={self.data_dir}",),
         }.get(name, ())
         flags += (f"--emulated-version={self.emulates[name]}",) if self.emulates.get(name) else ()
+        flags += self.edits.flags.get(name, ())
         mounts = (self.data_dir,) if name == "etcd" else ()
         return static_pod(name, *flags, image=f"registry.k8s.io/{name}:{tag}", mounts=mounts).rstrip("\n")
 
@@ -571,9 +574,7 @@ class FakeMachine:
             errand.say("\t[ERROR CoreDNSUnsupportedPlugins]: start version 'x' not supported", error=True)
             return 1
         if self.plane:
-            if not (
-                yield from self._replace(errand, version, STATIC[1:] if "--etcd-upgrade=false" in words else STATIC)
-            ):
+            if not (yield from self._replace(errand, version, words)):
                 return 1
             if mode == "apply":
                 self.site.kubernetes = version
@@ -588,16 +589,19 @@ class FakeMachine:
         skipped = ",".join(word.partition("=")[2] for word in words if word.startswith("--skip-phases=")).split(",")
         if "kubelet-config" not in skipped:
             self.settings = version
+            self.edits.rewrite_kubelet(words)
         if "addon" not in skipped and self.plane and {m.server for m in self.site.planes()} == {version}:
             self.site.addons = version
+            self.edits.rewrite_addons(version, words)
             self._set_proxy_server(ENDPOINT)
             self.site.rules.look()
         if mode == "apply":
             errand.say(f'[upgrade] SUCCESS! A control plane node of your cluster was upgraded to "v{version}".')
         return 0
 
-    def _replace(self, errand, version, names):
+    def _replace(self, errand, version, words):
         """Upgrade the static pods in turn. Return False after a failure that rolled back all but etcd."""
+        names = STATIC[1:] if "--etcd-upgrade=false" in words else STATIC
         found, fault = dict(self.manifests), self.faults.get("kubeadm")
         emulated, copies = dict(self.emulates), {}
         if "etcd" not in names:
@@ -617,6 +621,7 @@ class FakeMachine:
             if name == "etcd":
                 self.site.rules.etcd_stops(self)
             copies[name] = self.manifests[name]
+            self.edits.rewrite_manifest(name, self.manifests[name], words)
             self.manifests[name], self.emulates[name] = static_of(name, version), emulates
             self.gone((name, "kube-apiserver") if name == "etcd" else (name,), 0.0, 4.0)
             yield 8.0

@@ -43,7 +43,7 @@ class UnitsOnHost(HostPart):
         return {
             SERVICES: self._describe,
             PROGRAMS: lambda *words: "".join(section("program", w, text=f"path={w}") for w in words if w[:1] == "/"),
-            CHECK_FLAGS: lambda component, *_: self.rejected_flags.get(component, ""),
+            CHECK_FLAGS: lambda component, *_, stdin=None: self.rejected_flags.get(component, ""),
             STAGED: self._describe_staged,
         }
 

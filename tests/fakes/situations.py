@@ -96,7 +96,6 @@ def situation(*hosts, to=(V137,), **changes):
         api_problems=dict.fromkeys(planes, ""),
         available=available,
         kubeadm_checks=dict.fromkeys(names, ((), "")),
-        manifest_diffs=dict.fromkeys(planes, ""),
         pods=(),
         budgets=(),
         workloads=(),

@@ -129,29 +129,20 @@ def customize(site):
     until("all edits to be in effect", lambda: not list(lost_settings(site, site.planes)))
 
 
-def follow_upgrade_hints(site):
-    """Move the edits into kubeadm's configuration and into patches, as the upgrade's refusal advises."""
+def move_some_edits_to_kubeadm(site):
+    """Put the controller manager's flags into kubeadm's configuration, and the scheduler's into a patch."""
     configmap = site.real.read("-n", "kube-system", "configmap/kubeadm-config")
     configuration = yaml.safe_load(configmap["data"]["ClusterConfiguration"])
-    sections = {
-        "etcd": configuration["etcd"]["local"],
-        "kube-apiserver": configuration["apiServer"],
-        "kube-controller-manager": configuration["controllerManager"],
-        "kube-scheduler": configuration["scheduler"],
-    }
-    for component, section in sections.items():
-        others = [flag for flag in section.get("extraArgs", ()) if flag["name"] not in FLAGS[component]]
-        section["extraArgs"] = others + [{"name": name, "value": value} for name, value in FLAGS[component].items()]
-    configuration["apiServer"]["extraVolumes"] = [
-        {"name": v.name, "hostPath": v.path, "mountPath": v.path, "pathType": v.kind, "readOnly": v.read_only}
-        for v in API_SERVER_VOLUMES
-    ]
+    section, flags = configuration["controllerManager"], _CONTROLLER_FLAGS
+    others = [flag for flag in section.get("extraArgs", ()) if flag["name"] not in flags]
+    section["extraArgs"] = others + [{"name": name, "value": value} for name, value in flags.items()]
     configmap["data"]["ClusterConfiguration"] = yaml.safe_dump(configuration)
     site.real.kubectl("replace", "-f", "-", stdin=json.dumps(configmap))
 
-    for host in site.planes:
-        _write(site, host, f"{PATCHES}/corednsdeployment+strategic.yaml", yaml.safe_dump(COREDNS_PATCH))
-    _write(site, site.workers[0], f"{PATCHES}/kubeletconfiguration+strategic.yaml", f"maxPods: {MAX_PODS}\n")
+    leases = [flag for flag in _own_flags("kube-scheduler") if flag.startswith("--leader-elect")]
+    patch = [{"op": "add", "path": "/spec/containers/0/command/-", "value": flag} for flag in leases]
+    for host in (*site.planes, *site.workers):
+        _write(site, host, f"{PATCHES}/kube-scheduler+json.yaml", yaml.safe_dump(patch))
 
 
 def lost_settings(site, control_plane_nodes):

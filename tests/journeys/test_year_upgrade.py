@@ -11,21 +11,23 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 def refuse_to_overwrite_the_edits(journey):
     screen = journey.refused("orchestrator upgrade plan")
+    journey.refused("orchestrator upgrade apply --accept EditedManifests,EditedAddons,ManifestsNotCompared")
 
-    assert "EditedManifests" in screen.text
+    assert "DataSettings" in screen.text
+    assert screen.text.count("--audit-log-path") == 1
 
 
-def follow_the_hints(journey):
-    customized.follow_upgrade_hints(journey.site)
+def tell_kubeadm_about_some_edits(journey):
+    customized.move_some_edits_to_kubeadm(journey.site)
 
-    journey.run(f"orchestrator upgrade plan --patches {customized.PATCHES}", codes=(0, 3))
+    screen = journey.refused(f"orchestrator upgrade plan --trial --patches {customized.PATCHES}")
+
+    assert "--leader-elect" not in screen.text
+    journey.remember(screen, "To keep the edits:")
 
 
 def start_a_trial(journey):
-    screen = journey.run(f"orchestrator upgrade apply --trial --patches {customized.PATCHES}", codes=(0, 20))
-    if screen.code == 20:  # the previous stage reports that
-        screen = journey.run(screen.command_after("upgrade anyway with this command:"))
-    journey.remember(screen, "To finish:")
+    journey.remember(journey.follow("To keep the edits:"), "To finish:")
 
 
 def finish_the_upgrade_despite_a_kill(journey):
@@ -39,7 +41,7 @@ STAGES = (
     stages.check_the_setup,
     stages.take_an_encrypted_backup,
     refuse_to_overwrite_the_edits,
-    follow_the_hints,
+    tell_kubeadm_about_some_edits,
     start_a_trial,
     finish_the_upgrade_despite_a_kill,
     stages.restore_the_backup,

@@ -87,8 +87,8 @@ def with_emulation(configuration: str, emulated: str, since: float | None) -> st
     return dump_as_kubeadm(loaded)
 
 
-def dump_as_kubeadm(document: Mapping[str, Any]) -> str:
-    """Write YAML in kubeadm's style, because kubeadm compares manifests as text."""
+def dump_as_kubeadm(document: object) -> str:
+    """Write YAML as kubeadm does, so that it reads every value with the same type."""
     return yaml.dump(document, Dumper=_AsKubeadm, allow_unicode=True, width=2**20)
 
 

@@ -52,9 +52,6 @@ REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
 KEPT = define("kept", script(__file__, "kept.sh"), 30.0)
 #: The differences between the host's manifests and those that the installed kubeadm would write.
 EDITED = define("edited", script(__file__, "edited.sh"), 60.0)
-#: CoreDNS and kube-proxy as they are, and as the installed kubeadm would upgrade them; and why the API server rejects
-#: the Job that kubeadm uses as a health check.
-ADDONS = define("addons", script(__file__, "addons.sh"), 60.0)
 
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
 #: directory or a manifest that contains it.

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import posixpath
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
@@ -31,6 +32,7 @@ from orchestrator.commands.upgrade.fleet import show_fleet
 from orchestrator.commands.upgrade.managed import check_through_api
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
+from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
@@ -143,6 +145,13 @@ Patches = Annotated[
         "--patches", metavar="DIR", rich_help_panel=ADVANCED, help="A directory on the nodes with kubeadm patches."
     ),
 ]  # fmt: skip
+KeepEdits = Annotated[
+    bool,
+    typer.Option(
+        KEEP_EDITS, rich_help_panel=VERSION,
+        help="Keep manual edits of static pods, kubelet configurations and CoreDNS, which kubeadm would overwrite.",
+    ),
+]  # fmt: skip
 Detour = Annotated[
     bool,
     typer.Option(
@@ -166,6 +175,7 @@ class UpgradeFlags(HookFlags):
 
     accept: Accept = None
     to: To = ""
+    keep_edits: KeepEdits = False
     node_list: NodeList = ""
     strategy: Strategy = "rolling"
     workers: WorkersWhen = "each-hop"
@@ -245,10 +255,14 @@ def plan(
         raise typer.Exit(REFUSED)
 
 
+def _typed_arguments() -> Sequence[command_line.Argument]:
+    line = command_line.process.line
+    return line.typed.arguments if line and line.typed else ()
+
+
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
-    line = command_line.process.line
-    typed = line.typed.arguments if line and line.typed else ()
+    typed = _typed_arguments()
     words = [word for argument in typed if argument.option not in _DISPLAY_OPTIONS for word in argument.words]
     if prepared.hops and not options.to:
         words += ["--to", str(prepared.hops[-1].to).removeprefix("v")]
@@ -316,7 +330,8 @@ def finish(
     The control plane stops emulating the old version. Then etcd, the kubelets, kube-proxy and CoreDNS are upgraded as
     in `upgrade apply`. After that, you can no longer roll back without losing data.
 
-    Node selection applies only to workers: all control plane nodes are always upgraded.
+    The trial's options apply again, such as --keep-edits and --patches. Node selection applies only to workers: all
+    control plane nodes are always upgraded.
     """
     metadata = run_metrics.begin(metrics_file, common, command="upgrade finish")
     app = application(common, quiet=quiet)
@@ -338,12 +353,7 @@ def _upgrade(
     if try_data and not prepared.unaccepted:
         prepared = with_tried_data(app, prepared, options.accept, log, fetch=not dry_run)
     if prepared.unaccepted:
-        why, remedy = refusal(prepared.unaccepted)
-        if flags := accept_flags(prepared.unaccepted):
-            remedy = "fix the problems above, or upgrade anyway with this command:"
-        if hint := _resume_hint(app):
-            remedy = f"{hint}\nto start a new upgrade instead, {remedy}"
-        raise Refused(why, remedy=remedy, with_flags=flags)
+        raise _refusal(app, prepared)
     if text := findings_text(prepared.findings, prepared.accepted, verbose=verbose):
         log(f"\n{text}")
     if prepared.idle:
@@ -357,6 +367,18 @@ def _upgrade(
     stored = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
     outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=stored)
     perform.finish(app, outcome, output, "upgraded", table=_last_lines(app, outcome))
+
+
+def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
+    why, remedy = refusal(prepared.unaccepted)
+    flags = accept_flags(prepared.unaccepted)
+    if prepared.loses_edits:
+        remedy, flags = "to keep the edits, upgrade with this command:", (KEEP_EDITS,)
+    elif flags:
+        remedy = "fix the problems above, or upgrade anyway with this command:"
+    if hint := _resume_hint(app):
+        remedy = f"{hint}\nto start a new upgrade instead, {remedy}"
+    return Refused(why, remedy=remedy, with_flags=flags)
 
 
 def _last_lines(app: App, outcome: RunOutcome) -> str:
@@ -435,7 +457,7 @@ def rollback(
         node,
         flags=drain_params(drains),
         drain_timeout_s=timeout_s,
-        detour=detour,
+        detour=detour if any(argument.option == "--detour" for argument in _typed_arguments()) else None,
         hooks=read_hooks(hooks),
         choice=choice,
         say=say,
@@ -498,8 +520,6 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
     check(flags.strategy, flags.pause_after)
     machines = read_machines(machine_flags, flags.hook_timeout)
     check_machines(machines, flags.strategy)
-    options = [] if flags.certificate_renewal else ["--certificate-renewal=false"]
-    options += [f"--patches={flags.patches}"] if flags.patches else []
     kubeadm_timeout_s = duration(flags.kubeadm_timeout, "--kubeadm-timeout")
     if kubeadm_timeout_s < SHORTEST_KUBEADM_S:
         text = f'--kubeadm-timeout "{flags.kubeadm_timeout}" is too short: kubeadm needs several minutes'
@@ -518,7 +538,9 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         flags=drain_params(drains),
         drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,
         pause_after=flags.pause_after,
-        options=tuple(options),
+        patches=posixpath.normpath(flags.patches) if flags.patches else "",
+        keep_edits=flags.keep_edits,
+        typed=frozenset(argument.option for argument in _typed_arguments()),
         kubeadm_timeout_s=kubeadm_timeout_s,
         renews=flags.certificate_renewal,
         close_connections=flags.close_connections,

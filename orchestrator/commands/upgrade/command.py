@@ -13,17 +13,19 @@ from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.trial_output import ways_to_end
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade import plan as planner
+from orchestrator.commands.upgrade.edits import read_edits
 from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, KubeadmSetup, UpgradeNode
 from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import all_checks
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.preflight.facts import ClusterEdits, Situation
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.proxy_steps import local_proxy_server
 from orchestrator.commands.upgrade.services import command as services
 from orchestrator.commands.upgrade.signing_key import command as signing_key
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, select_hosts, survey_hosts
 from orchestrator.commands.upgrade.trial import facts as trials
+from orchestrator.commands.upgrade.trial import record
 from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import BadUsage, Refused
@@ -36,6 +38,9 @@ from orchestrator.kube.versions import (
     minor,
 )
 from orchestrator.maintenance import findings as maintenance_findings
+from orchestrator.maintenance.api_address.survey import find_address
+from orchestrator.maintenance.edits.settings import as_manifest
+from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.etcd.quorum import leading_nodes
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
 from orchestrator.maintenance.machines.add.plan import AddRequest
@@ -117,6 +122,13 @@ def prepare(
     trial = trials.find_trial(state.configuration, state.planes)
     if trial and not options.trial:
         return _held_by_trial(state, trial, options)
+    if trial:
+        stored = record.read_options(reader, (host.node for host in state.planes), trial)
+        options, reused = record.with_trial_options(options, stored)
+        if reused:
+            say(f"Using the trial's options: {' '.join(reused)}")
+    if len(state.control_planes) > 1:
+        options = replace(options, api_address=find_address(reader, state.control_planes, app.session.server))
     if options.trial:
         options = replace(options, to=trials.target(options.trial, trial, state.planes, options.to))
     return _prepare_kubeadm(app, options, survey, found, state, ready, say, confirm_key)
@@ -182,6 +194,8 @@ def _prepare_kubeadm(
     say("Running kubeadm's preflight checks")
     # Unreachable hosts are already a finding.
     hosts = [node for node in nodes if node.name in state.selected and node.name in state.hosts]
+    upgraded = [state.hosts[node.name] for node in hosts]
+    edits = read_edits(reader, upgraded, state.configuration, path, options.patches) if path else ClusterEdits()
     leaders = leading_nodes(state.etcd)
     work = read_work(reader, hosts, options.hosts, state.control_planes, leaders) if options.hosts else HostWork()
     trial = trials.find_trial(state.configuration, state.planes)
@@ -190,8 +204,9 @@ def _prepare_kubeadm(
         keys.add_steps(build)
         etcd.add_steps(options, path, build)
 
+    upgrade_nodes = _upgrade_nodes(options, state, path, files, work.targets)
     setup = KubeadmSetup(
-        _upgrade_nodes(options, state, path, files, work.targets),
+        [_with_edits(node, edits) for node in upgrade_nodes] if options.keeps_edits else upgrade_nodes,
         configuration=state.configuration,
         proxy_server=local_proxy_server(reader, state.planes[0].node) if path else "",
         replacements=replacements,
@@ -204,7 +219,7 @@ def _prepare_kubeadm(
     situation = replace(
         kubeadm_cluster.situation(app, plan, survey, state, packages, files, path),
         readiness=ready, missing_minor=missing_minor, at_once=at_once, renews=options.renews,
-        skips_etcd=options.trial is TrialPhase.BEGIN,
+        skips_etcd=options.trial is TrialPhase.BEGIN, edits=edits, keeps_edits=options.keeps_edits,
     )  # fmt: skip
     findings = etcd.with_findings(
         app.reader,
@@ -226,7 +241,25 @@ def _prepare_kubeadm(
         etcd.path,
         trial=trial,
         phase=options.trial,
+        api_address=options.api_address,
+        next_server_flags=_next_server_flags(situation),
     )
+
+
+def _with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
+    """Add the edits that a node keeps. Any control plane node may be the one that upgrades the addons."""
+    own = edits.nodes[node.name].keepable if node.name in edits.nodes else ()
+    addons = edits.addons.keepable if node.control_plane else ()
+    return replace(node, edits=tuple(map(KeptEdit.of, (*own, *addons))))
+
+
+def _next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:
+    servers = {host.node: situation.next_documents(host.node).get(API_SERVER) for host in situation.planes}
+    return {
+        node: tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, server).flags)
+        for node, server in servers.items()
+        if server
+    }
 
 
 def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
@@ -238,10 +271,8 @@ def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions)
 
 
 def _findings(situation: Situation, phase: TrialPhase) -> tuple[Finding, ...]:
-    if not phase:
-        return all_checks.findings(situation)
-    found = all_checks.findings(trials.without_trial_edits(situation))
-    return worst_first(trials.findings(phase, situation, found))
+    found = all_checks.findings(situation)
+    return worst_first(trials.findings(phase, situation, found)) if phase else found
 
 
 def _prepare_services(

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts import kubeadm, queries
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.services import ClusterServices
 from orchestrator.cluster.protocols import ClusterReader
@@ -21,7 +19,6 @@ from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import command as services
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_situation
-from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.engine.parallel import merge_errors, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import OrchestratorError, Refused
@@ -179,11 +176,6 @@ def situation(
     imported = {
         image for step in plan.steps_of(StageFiles.Params) for each in step.params.images for image in each.names
     }
-    # In the middle of an upgrade, unedited manifests differ from what the other kubeadm version would write.
-    comparable = [name for name in checks if name in control_planes and hosts[name].kubeadm == hosts[name].server]
-    options = [option for step in plan.steps_of(UpgradeWithKubeadm.Params) for option in step.params.options]
-    patches = next((option.partition("=")[2] for option in options if option.startswith("--patches=")), "")
-    diffs = run_all(comparable, partial(_diff, reader, hosts, patches))
     facts = replace(
         read_situation(app, survey, plan, control_planes, current, path),
         etcd=state.etcd,
@@ -193,10 +185,7 @@ def situation(
         imported_images=frozenset(imported),
         importing=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
         unlisted_images={name: problem for name, (_, _, problem) in checks.items() if problem},
-        manifest_diffs={name: diff for name, (diff, _) in diffs.items()},
-        not_compared={name: problem for name, (_, problem) in diffs.items() if problem},
         misplaced_data=find_misplaced_data(reader, {name: hosts[name] for name in control_planes}, state.configuration),
-        addons=_addons(reader, hosts, patches, comparable),
         configuration=state.configuration,
         kubelet=reader.component_configuration("kubelet") if last else "",
         proxy=reader.component_configuration("kube-proxy") if last else "",
@@ -208,21 +197,3 @@ def situation(
         membership=survey_membership(reader, hosts_to_check_for_stale_members(facts)),
         failing_gates=find_failing_checks(reader, app.clock, serving) if path and serving else {},
     )
-
-
-def _diff(reader: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, name: str) -> tuple[str, str]:
-    """Return how manifests differ from what kubeadm would write with these patches, and why the diff is incomplete."""
-    try:
-        return kubeadm.parse_edited(
-            reader.ask(name, queries.EDITED, str(hosts[name].server), *([patches] if patches else []))
-        )
-    except OrchestratorError as err:
-        return "", str(err)
-
-
-def _addons(reader: ClusterReader, hosts: Mapping[str, HostFacts], patches: str, names: Sequence[str]) -> str:
-    """Ask one control plane node what kubeadm would do to the addons; "" if it is unreachable."""
-    try:
-        return reader.ask(names[0], queries.ADDONS, str(hosts[names[0]].server), patches) if names else ""
-    except OrchestratorError:
-        return ""  # another check reports the host

@@ -10,6 +10,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import (
     WorkerOrder,
 )
+from orchestrator.maintenance.edits.patches import DIRECTORY as KEPT_PATCHES
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import check_strategy
 from orchestrator.maintenance.system.options import HostOptions
@@ -35,13 +36,20 @@ class UpgradeOptions(MaintenanceOptions):
     workers: WorkerOrder = WorkerOrder.EACH_HOP
     pause_after: str = ""  # one of `PAUSES`, or ""
     hosts: HostOptions | None = None  # OS updates and reboots; None for neither
-    options: tuple[str, ...] = ()  # extra kubeadm flags
+    patches: str = ""  # a directory on the nodes with the user's kubeadm patches
+    keep_edits: bool = False  # carry manual edits over with patches
     renews: bool = True  # kubeadm renews certificates
     close_connections: bool = True  # close connections to an API server or etcd that is shutting down
     kubeadm_timeout_s: float = KUBEADM_S  # kubeadm is killed after this time
     trial: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
     detour: bool = True  # in a trial, redirect new connections while an API server restarts
+    typed: frozenset[str] = frozenset()  # the flags on the command line; a trial's options do not override these
+
+    @property
+    def keeps_edits(self) -> bool:
+        """Whether manual edits are kept. The patches of an earlier upgrade ask for that, too."""
+        return self.keep_edits or self.patches == KEPT_PATCHES
 
 
 def check(strategy: str, pause_after: str) -> None:

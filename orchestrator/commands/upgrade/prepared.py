@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.commands.upgrade.options import TrialPhase
+from orchestrator.commands.upgrade.preflight.edits import KEEP_HINT
 from orchestrator.commands.upgrade.schema import TriedData
 from orchestrator.commands.upgrade.services.facts import PlacedService
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import UpgradePath, Version
+from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.system.command import HostWork
 
@@ -35,6 +38,14 @@ class PreparedUpgrade:
     trial: Trial | None = None  # the trial in progress
     phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
     tried_data: tuple[TriedData, ...] = ()  # the results of the data check
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
+    #: Control plane node -> the flags of its API server after the upgrade, if they are known.
+    next_server_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+
+    @property
+    def loses_edits(self) -> bool:
+        """Whether the upgrade is blocked by edits that `--keep-edits` would keep."""
+        return any(finding.remedy == KEEP_HINT for finding in self.unaccepted)
 
     @property
     def renews_keys(self) -> bool:

@@ -10,6 +10,8 @@ from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubea
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.edits import patches
+from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
@@ -31,10 +33,13 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
     headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run.run))}.{checked}"
     rows = [("Backup", str(reader.local_path(step.params.file))) for step in plan.steps_of(TakeSnapshot.Params)]
+    if any(plan.steps_of(VerifyEdits.Params)):
+        rows.append(("Manual edits", "kept; to keep them in an upgrade with plain kubeadm, add"))
+        rows.append(("", f"--patches {patches.DIRECTORY}"))
     rows += _next_steps(run)
     rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))
     width = max(len(label) for label, _ in rows) + 1
-    return "\n".join([headline, *(f"{label + ':':<{width}} {text}" for label, text in rows)])
+    return "\n".join([headline, *(f"{label and label + ':':<{width}} {text}" for label, text in rows)])
 
 
 def _achievement(run: Contents, cluster: str) -> str:

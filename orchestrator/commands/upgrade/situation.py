@@ -88,7 +88,6 @@ def read_situation(
         api_problems=run_all(control_planes, partial(_api_problem, reader)),
         available={},
         kubeadm_checks={},
-        manifest_diffs={},
         pods=facts.pods,
         budgets=facts.budgets,
         # The forecast can do without workloads, but health checks cannot, so raise the permission error here.

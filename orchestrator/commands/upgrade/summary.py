@@ -11,8 +11,11 @@ from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import output
 from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.all_checks import HIDING
+from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.kube.versions import minor
+from orchestrator.maintenance.api_address.steps import HandOverAddress
+from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import (
     Finding,
@@ -33,6 +36,7 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedUpgrade
     from orchestrator.commands.upgrade.rollback.command import PreparedRollback
     from orchestrator.engine.plan import Lane, Plan
+    from orchestrator.maintenance.api_address.facts import ApiAddress
     from orchestrator.maintenance.rolling.durations import Durations
     from orchestrator.suggest import Suggestion
 
@@ -41,6 +45,7 @@ _INDENT = " " * len("  1. ")
 #: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
 _ACTIVITIES = {
     "packages.key": "renew signing key",
+    HandOverAddress.name: "hand over virtual IP",
     "node.drain": "drain",
     "kubelet.upgrade": "upgrade kubelet",
     "kubeadm.rollback": "roll back control plane",
@@ -98,7 +103,7 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
     elif restarted and len(plan.control_planes) == 1:
         downtime = f"yes, while the API server on {restarted[0]} restarts"
     else:
-        downtime = "none expected"
+        downtime = ", and ".join(_address_outages(rollback.api_address, plan)) or "none expected"
     title = f"Roll back {names(plan.nodes(), _MAX_NAMES)} in {cluster} to {rollback.to}"
     lines = [
         *wrapped(f"{title} ({estimated_duration(plan, {})})", 2),
@@ -139,6 +144,8 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
     lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
+    if kept := _kept_edits(upgrade.plan):
+        lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
         to = upgrade.hops[0].to
         emulated = minor(replace(to, minor=to.minor - 1))
@@ -153,6 +160,10 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
     if accepted:
         lines += _labelled("Accepted errors", ", ".join(accepted))
     return lines
+
+
+def _kept_edits(plan: Plan) -> list[str]:
+    return list(dict.fromkeys(edit.target for step in plan.steps_of(VerifyEdits.Params) for edit in step.params.edits))
 
 
 def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
@@ -174,7 +185,10 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
         caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
     lines += wrapped(f"Not ready to upgrade: blocked by {', '.join(_checks(upgrade.unaccepted))}.", 2)
-    lines.append("Next: fix the problems above, then run this command again.")
+    if upgrade.loses_edits:
+        lines.append(f"To keep the edits: {replace(apply, words=(*apply.words, KEEP_EDITS))}")
+    else:
+        lines.append("Next: fix the problems above, then run this command again.")
     if flags := accept_flags(upgrade.unaccepted):
         words = [word for flag in flags for word in flag.split()]
         lines.append(f"To upgrade anyway: {replace(apply, words=(*apply.words, *words))}")
@@ -210,9 +224,19 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
         outages.append("up to a minute each time an etcd member restarts")
     if upgrade.work.outages:
         outages.append(f"while {names(list(upgrade.work.outages), _MAX_NAMES)} reboots")
+    outages += _address_outages(upgrade.api_address, upgrade.plan)
     if len(outages) == 1 and not upgrade.work.outages:
         return f"{outages[0]}; pods keep running"
     return ", and ".join(outages) or "none expected"
+
+
+def _address_outages(address: ApiAddress | None, plan: Plan) -> list[str]:
+    """Describe the downtime of an address on the control plane nodes that cannot be handed over."""
+    restarted = {step.node for step in plan.steps() if restarts_api(step)}
+    holders = [node for node in address.holders if node in restarted] if address else []
+    if address and holders and (len(address.holders) > 1 or not address.can_hand_over(holders[0])):
+        return [f"for clients of {address.address} while the API server on {names(holders, _MAX_NAMES)} restarts"]
+    return []
 
 
 def _workload_downtime(findings: Sequence[Finding]) -> str:

@@ -10,6 +10,7 @@ from orchestrator.errors import Paused
 from tests.fakes import openpgp
 from tests.fakes.crash import Crash, Life
 from tests.fakes.pki import DAY_S, NOW
+from tests.fakes.site_edits import edit_by_hand, has_edits
 from tests.fakes.site_units import ELF
 from tests.scenario.operations.operation import NEW, OLD, ONE, Operation, runs
 
@@ -89,6 +90,9 @@ def has_a_new_worker(site):
 
 REPLACE = f"{UPGRADE} --strategy replace --create-machine create-machine --destroy-machine destroy-machine"
 OPERATIONS = {
+    "upgrade that keeps edits": Operation(
+        f"{UPGRADE} --keep-edits", has_edits, lambda s: edit_by_hand(s.site), NEW, ONE
+    ),
     "upgrade": Operation(UPGRADE, is_upgraded, version=NEW, site=ONE),
     "upgrade of an edited cluster": Operation(
         UPGRADE, has_a_renewed_key_and_its_edit, let_the_key_expire_and_edit_kube_proxy, NEW, ONE

@@ -24,6 +24,8 @@ from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, Version, minor
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.edits import patches
+from orchestrator.maintenance.edits.steps import KeptEdit, VerifyEdits, WritePatches
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.machines.add.plan import AddRequest
 from orchestrator.maintenance.machines.replace.plan import Replacement, replace_batch
@@ -53,6 +55,7 @@ class UpgradeNode:
     container: bool = False  # its host is a container
     #: Version -> the binaries and images that a host without packages gets from this machine.
     files: Mapping[Version, StageFiles.Params] = field(default_factory=dict)
+    edits: tuple[KeptEdit, ...] = ()  # the manual edits to keep; on a control plane node, also those of the addons
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +67,7 @@ class KubeadmSetup:
     proxy_server: str = ""  # kube-proxy's API server URL, if that is on loopback
     replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
     trial_since: float | None = None  # when the trial began
+    outdated_addons: bool = False  # kube-proxy or CoreDNS is older than the control plane, as after a restore
     #: Adds the steps that come first, such as those for an etcd that kubeadm does not manage.
     add_first_steps: Callable[[PlanBuilder], None] = lambda _: None
 
@@ -127,6 +131,7 @@ class KubeadmMethod(UpgradeMethod):
             lane += self._settle_control_plane(node, to)
             if self._kubelets_wait() and behind(node, to):
                 waiting_kubelets.append(node)
+                lane += self.steps.take_back(node.name)
                 lane += self.options.hooks.after_steps(self.build, node.name)
             else:
                 lane += self._upgrade_kubelet(node, to)
@@ -134,7 +139,8 @@ class KubeadmMethod(UpgradeMethod):
             self.pause("first-control-plane", node.name)
         for node in waiting_kubelets:
             baseline = self.steps.baseline(node.name)
-            self.build.wave([baseline, *self.steps.begin_node(node.name), *self._upgrade_kubelet(node, to)])
+            lane = [baseline, *self.steps.begin_node(node.name), *self.steps.hand_over(node.name)]
+            self.build.wave([*lane, *self._upgrade_kubelet(node, to)])
         if self.control_planes:
             self.pause("control-planes", self.control_planes[-1].name)
 
@@ -145,6 +151,7 @@ class KubeadmMethod(UpgradeMethod):
             lane = self.check_first(node, to)
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
+            lane.append(self.steps.gate(node.name, "api-ready", "api"))
             lane += self._upgrade_kubelet(node, to)
             lanes.append(lane)
         lanes += [[*self.install_kubeadm(node, to), *self.run_kubeadm(node, to)] for node in self._early(next_workers)]
@@ -188,11 +195,36 @@ class KubeadmMethod(UpgradeMethod):
         if node.name in self._ran_kubeadm:
             return []
         self._ran_kubeadm.add(node.name)
+        steps: Steps = []
+        if self._writes_patches(node):
+            write = WritePatches.Params(
+                version=str(to),
+                kubeadm=self.build.latest(node.name, InstallPackages.Params),
+                edits=node.edits,
+                directory=self.options.patches,
+                etcd_flags=self.etcd_flags(node),
+            )
+            steps.append(self.build.step(node.name, write, FILE_S))
+        steps += self.steps.hand_over(node.name)
         timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
-        step = self.build.step(node.name, self.kubeadm_params(node, to), timeout_s)
+        steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
-            self._upgraded_by[node.name] = step.id
-        return [step]
+            self._upgraded_by[node.name] = steps[-1].id
+        if node.edits:
+            steps.append(self.build.step(node.name, VerifyEdits.Params(edits=node.edits), FILE_S))
+        return steps
+
+    def etcd_flags(self, node: UpgradeNode) -> tuple[str, ...]:
+        """Return the flags that the node's etcd needs in addition to kubeadm's."""
+        # An upgrade lists only the member itself in `--initial-cluster`. Without this flag, a member that loses its
+        # disk would start a new, empty cluster, and its API server would accept writes. Source: kubeadm 1.34,
+        # `getEtcdCommand`; seen.
+        members = sum(1 for each in self.setup.nodes if each.control_plane and each.etcd)
+        return ("--initial-cluster-state=existing",) if node.control_plane and node.etcd and members > 1 else ()
+
+    def _writes_patches(self, node: UpgradeNode) -> bool:
+        # The last upgrade's patches were made for its version, and may not fit the next one.
+        return bool(node.edits or self.etcd_flags(node)) or self.options.patches == patches.DIRECTORY
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
@@ -200,11 +232,14 @@ class KubeadmMethod(UpgradeMethod):
         if node.container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
         is_first = node.control_plane and not self._upgraded_by and not self._already_applied(to)
+        flags = [] if self.options.renews else ["--certificate-renewal=false"]
+        if directory := patches.DIRECTORY if self._writes_patches(node) else self.options.patches:
+            flags.append(f"--patches={directory}")
         return UpgradeWithKubeadm.Params(
             version=str(to),
             mode="apply" if is_first else "node",
             accept=accept,
-            options=self.options.options,
+            options=tuple(flags),
             control_planes=self.steps.control_planes,
             after=dict(self._upgraded_by),
             kubeadm=self.build.latest(node.name, InstallPackages.Params),
@@ -240,7 +275,7 @@ class KubeadmMethod(UpgradeMethod):
             steps.append(self.steps.gate(name, "static-pods", *checks, version=version, lasting=True))
         # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
         drain = msgspec.to_builtins(self.options.flags)
-        steps.append(self.steps.gate(name, "followed", "leaders", "watches", version=version, drain=drain))
+        steps.append(self.steps.gate(name, "followed", "api", "leaders", "watches", version=version, drain=drain))
         return steps
 
     def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
@@ -248,7 +283,7 @@ class KubeadmMethod(UpgradeMethod):
         name, version, steps = node.name, str(to), self.steps
         tidy = self.build.step(name, TidyHost.Params(), FILE_S)
         if not behind(node, to):
-            return [tidy]
+            return [*steps.take_back(name), tidy]
         host = self._os_work.pop(name, HostTask(name, reboot=False))
 
         def work(drain: Step[DrainParams]) -> Steps:
@@ -267,6 +302,7 @@ class KubeadmMethod(UpgradeMethod):
                 *os_updates.reboot(steps, host),
                 # The first start of a new kubelet restarts the static pods again.
                 steps.gate(name, "upgraded", *steps.node_checks(name), version=version, lasting=node.control_plane),
+                *steps.take_back(name),
             ]
 
         return [
@@ -296,7 +332,8 @@ class KubeadmMethod(UpgradeMethod):
         # order of phases.
         configuration = self.setup.configuration
         has_version = bool(configuration) and with_version(configuration, str(to)) == configuration
-        return has_version and any(node.control_plane and not behind(node, to) for node in self.setup.nodes)
+        has_upgraded_node = any(node.control_plane and not behind(node, to) for node in self.setup.nodes)
+        return has_version and has_upgraded_node and not self.setup.outdated_addons
 
     def _replace_workers(self, to: Version) -> None:
         """Replace workers with new machines, `--max-unavailable` at a time."""

@@ -8,6 +8,7 @@ from orchestrator.accepting import accepted_names
 from orchestrator.commands.upgrade.preflight import addons as checks_addons
 from orchestrator.commands.upgrade.preflight import applications as checks_applications
 from orchestrator.commands.upgrade.preflight import cluster as checks_cluster
+from orchestrator.commands.upgrade.preflight import edits as checks_edits
 from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
 from orchestrator.commands.upgrade.preflight import settings as checks_settings
 from orchestrator.commands.upgrade.preflight.facts import Situation
@@ -19,6 +20,7 @@ _CHECKS = (
     *checks_cluster.CHECKS,
     *checks_hosts.CHECKS,
     *checks_settings.CHECKS,
+    *checks_edits.CHECKS,
     *checks_addons.CHECKS,
     *checks_applications.CHECKS,
 )

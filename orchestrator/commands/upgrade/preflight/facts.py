@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from orchestrator.maintenance.edits.survey import Comparison
 from orchestrator.maintenance.findings import Finding
 
 if TYPE_CHECKING:
@@ -15,9 +16,25 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
     from orchestrator.kube.versions import UpgradePath, Version
+    from orchestrator.maintenance.edits.settings import Document
     from orchestrator.maintenance.etcd.members import EtcdFacts, Member
     from orchestrator.maintenance.eviction.filters import Reason
     from orchestrator.maintenance.forecast.facts import NodeForecast
+
+#: Addon -> its section in ClusterConfiguration.
+ADDON_SECTIONS = {"coredns": "dns", "kube-proxy": "proxy"}
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterEdits:
+    """How a cluster differs from what kubeadm would write, and which of kubeadm's objects it would not accept."""
+
+    nodes: Mapping[str, Comparison] = field(default_factory=dict)  # the nodes that are upgraded
+    addons: Comparison = field(default_factory=Comparison)
+    kubelets_compared: bool = True  # false if this user may not read the cluster's kubelet configuration
+    absent_addons: tuple[str, ...] = ()  # those that kubeadm would install
+    rejected_addons: Mapping[str, str] = field(default_factory=dict)  # name -> the API server's message
+    rejected_job: str = ""  # the same for kubeadm's health check
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +67,6 @@ class Situation:
     available: Mapping[str, Mapping[str, AvailablePackages]]
     #: Node -> errors of kubeadm's preflight, and why it could not run; "" if it ran.
     kubeadm_checks: Mapping[str, tuple[tuple[PreflightError, ...], str]]
-    manifest_diffs: Mapping[str, str]  # control plane -> the diff of manually edited manifests; "" if there is none
     pods: tuple[Pod, ...]
     budgets: tuple[Budget, ...]
     workloads: tuple[Workload, ...]
@@ -80,12 +96,11 @@ class Situation:
     unreachable: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     missing_minor: str = ""  # the next minor version, if no repository offers it; else ""
     at_once: bool = False  # all workers are out of service together, and drains ignore PDBs
-    #: Control plane -> why its manifests could not be compared, or not all of them.
-    not_compared: Mapping[str, str] = field(default_factory=dict)
     #: Control plane -> the wrong data directory that kubeadm would start etcd on, and a hint.
     misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     readiness: tuple[Finding, ...] = ()  # what a reboot would break, and other work on the hosts
-    addons: str = ""  # the output of `queries.ADDONS`; "" if no control plane node is upgraded or reachable
+    edits: ClusterEdits = field(default_factory=ClusterEdits)
+    keeps_edits: bool = False
     renews: bool = True
     skips_etcd: bool = False  # kubeadm leaves etcd alone, as at the start of a trial
     importing: frozenset[str] = frozenset()  # nodes that get images from `--files`
@@ -109,3 +124,8 @@ class Situation:
     def planes(self) -> tuple[HostFacts, ...]:
         """The hosts of all control plane nodes."""
         return tuple(host for host in self.hosts.values() if host.control_plane)
+
+    def next_documents(self, node: str) -> Mapping[str, Document]:
+        """Return a node's static pods and kubelet configuration after the upgrade, as far as they are known."""
+        comparison = self.edits.nodes.get(node, Comparison())
+        return comparison.with_edits if self.keeps_edits else comparison.planned

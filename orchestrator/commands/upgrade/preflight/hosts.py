@@ -263,28 +263,6 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
                 f"`mv '{path}' /etc/kubernetes/`"
             )
             yield Finding("StrayManifest", Severity.ERROR, host.node, text, remedy)
-    yield from _not_compared(situation)
-    for name, diff in sorted(situation.manifest_diffs.items()):
-        if diff and name in situation.upgrading:
-            lines = sum(1 for line in diff.splitlines() if line[:1] in "+-" and line[:3] not in ("+++", "---"))
-            text = f"kubeadm would overwrite manual edits of the static pod manifests ({lines} lines differ)"
-            remedy = (
-                "to keep them, use --patches, or move them to extraArgs:\n"
-                f"{suggest.kubectl('edit configmap kubeadm-config -n kube-system')}"
-            )
-            yield Finding("EditedManifests", Severity.ERROR, name, text, remedy, diff)
-
-
-def _not_compared(situation: Situation) -> Iterator[Finding]:
-    """Find manifests that could not be compared with what kubeadm would write."""
-    for host in (h for h in situation.touched if h.control_plane and situation.hops):
-        remedy = f"manual edits would be lost; look for them with `kubeadm upgrade diff {host.server}` on {host.node}"
-        if host.node in situation.not_compared:
-            text = f"cannot check the manifests for manual edits: {situation.not_compared[host.node]}"
-            yield Finding("ManifestsNotCompared", Severity.ERROR, host.node, text, remedy)
-        elif host.node not in situation.manifest_diffs:
-            text = f"the manifests were not checked for edits: kubeadm is {host.kubeadm}, the API server {host.server}"
-            yield Finding("ManifestsNotCompared", Severity.WARNING, host.node, text, remedy)
 
 
 # ---- certificates and clocks ----------------------------------------------------------------------------------------

@@ -17,23 +17,16 @@ from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature, flag_name
 from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
+from orchestrator.maintenance.edits.queries import KUBELET_CONFIG
+from orchestrator.maintenance.edits.settings import KUBELET
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
-#: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
-KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 #: kubeadm writes this file in each upgrade, and takes removed flags out.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 #: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
 KUBELET_MAP = suggest.kubectl("edit configmap kubelet-config -n kube-system")
 KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
-#: The flags that kubeadm gives etcd. The finding EtcdData covers the data directory.
-_ETCD_FLAGS = re.compile(
-    "--(name|data-dir|advertise-client-urls|listen-peer-urls|initial-advertise-peer-urls|initial-cluster|initial-cluster-state|"
-    "cert-file|key-file|trusted-ca-file|client-cert-auth|peer-cert-file|peer-key-file|peer-trusted-ca-file|"
-    "peer-client-cert-auth|snapshot-count|feature-gates|watch-progress-notify-interval|"
-    "experimental-initial-corrupt-check|experimental-watch-progress-notify-interval)"
-)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 _FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
 #: Section of ClusterConfiguration -> component.
@@ -65,10 +58,6 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
             text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
             yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"fix {path} on {host.node}")
         yield from _kubelet_gates(situation, host, target)
-        if replaced := _replaced_settings(situation, host):
-            text = f"the upgrade will overwrite this node's kubelet settings with the cluster's: {', '.join(replaced)}"
-            remedy = f"to keep them, use --patches (target kubeletconfiguration), or run: {KUBELET_MAP}"
-            yield Finding("KubeletSettings", Severity.WARNING, host.node, text, remedy)
 
 
 def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> Iterator[Finding]:
@@ -83,10 +72,16 @@ def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> It
         if removed.name in in_flags:
             files = [path for path, gates in in_files.items() if removed.name in gates]
             place = f"{' and '.join(files) or _UNIT} on {host.node}"
+        elif situation.keeps_edits and removed.name not in _cluster_gates(situation):
+            place = f"{host.layout.kubelet_config} on {host.node}"
         else:
             place = _kubelet_config_place(host)
         remedy = f"remove {removed.name} from {place}"
         yield _removed("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
+
+
+def _cluster_gates(situation: Situation) -> Mapping[str, bool]:
+    return (_mapping(situation.kubelet or "") or {}).get("featureGates") or {}
 
 
 def _reads_kubeadm_config(host: HostFacts) -> bool:
@@ -104,17 +99,6 @@ def _cleaned(situation: Situation, host: HostFacts, flag: str) -> bool:
     """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
     version = removed_apis.CLEANED.get(flag)
     return any(hop.to.line == version and (hop.workers or host.control_plane) for hop in situation.hops)
-
-
-def _replaced_settings(situation: Situation, host: HostFacts) -> list[str]:
-    """Return a host's own kubelet settings that the upgrade replaces, with both values."""
-    # Source: kubeadm, `postupgrade.go`, WriteKubeletConfigFiles: the file is written from the ConfigMap. kubeadm
-    # detects the resolver's configuration and the runtime's socket on each host.
-    now, then = _kubelet_config(host) or {}, _mapping(situation.kubelet or "") or {}
-    if not now or not then or not _reads_kubeadm_config(host):
-        return []
-    names = sorted((now.keys() | then.keys()) - {"resolvConf", "containerRuntimeEndpoint", "featureGates"})
-    return [f"{n} {now.get(n, 'unset')} -> {then.get(n, 'unset')}" for n in names if now.get(n) != then.get(n)]
 
 
 def proxies(situation: Situation) -> Iterator[Finding]:
@@ -226,7 +210,9 @@ def _kubelet_config(host: HostFacts) -> Mapping[str, Any] | None:
 
 
 def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, Any]:
-    """Return the configuration of the new kubelet: the cluster's if kubeadm will write it, else the host's own."""
+    """Return the configuration of the new kubelet: the one that kubeadm will write, or else the host's own."""
+    if KUBELET in (planned := situation.next_documents(host.node)):
+        return planned[KUBELET]
     of_cluster = _mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
     return of_cluster or _kubelet_config(host) or {}
 
@@ -244,30 +230,17 @@ def _mapping(text: str) -> Mapping[str, Any] | None:
 
 
 def etcd(situation: Situation) -> Iterator[Finding]:
-    """Find flags that etcd has removed, and flags that were manually added to its manifest.
-
-    kubeadm writes the manifest of etcd without comparing it.
-    """
-    # Source: kubeadm 1.31 to 1.38, `getEtcdCommand`: its own flags, and those of ClusterConfiguration's extraArgs.
+    """Find flags that etcd has removed, in kubeadm's configuration and among the manual edits."""
+    if situation.target is None:
+        return
     local = ((_mapping(situation.configuration) or {}).get("etcd") or {}).get("local") or {}
-    extra = dict.fromkeys(_extra_args(local.get("extraArgs")))
-    for removed in removed_apis.flags(extra, situation.target, "etcd") if situation.target else ():
+    for removed in removed_apis.flags(_extra_args(local.get("extraArgs")), situation.target, "etcd"):
         yield _removed("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
-    configured = {flag_name(argument) for argument in extra}
-    for host in situation.touched if situation.hops else ():
-        arguments = _arguments(host.manifests.get("etcd"))
-        client_urls = next((a.partition("=")[2] for a in arguments if flag_name(a) == "--advertise-client-urls"), "")
-        # Flags whose value kubeadm sets alike in all clusters.
-        fixed = {
-            "--listen-client-urls": tuple(f"https://{ip}:2379,{client_urls}" for ip in ("127.0.0.1", "[::1]")),
-            "--listen-metrics-urls": tuple(f"http://{ip}:2381" for ip in ("127.0.0.1", "[::1]")),
-        }
-        others = [a for a in arguments if a not in extra]
-        edited = [a for a in others if flag_name(a) in configured or not _set_by_kubeadm(a, fixed)]
-        if edited:
-            text = f"kubeadm would overwrite manual edits of etcd.yaml: {', '.join(edited)}"
-            remedy = f"to keep them, add these flags to etcd.local.extraArgs:\n{KUBEADM_MAP}"
-            yield Finding("EditedManifests", Severity.ERROR, host.node, text, remedy, "\n".join(edited))
+    for node, comparison in situation.edits.nodes.items() if situation.keeps_edits else ():
+        kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
+        for removed in removed_apis.flags(kept, situation.target, "etcd"):
+            remedy = f"remove {removed.name} from /etc/kubernetes/manifests/etcd.yaml on {node}"
+            yield _removed("RemovedFlags", node, "etcd flag", removed, remedy)
 
 
 def etcd_data(situation: Situation) -> Iterator[Finding]:
@@ -277,11 +250,6 @@ def etcd_data(situation: Situation) -> Iterator[Finding]:
     for node, (text, remedy) in situation.misplaced_data.items() if situation.hops else ():
         if node in situation.upgrading:
             yield Finding("EtcdData", Severity.FORBIDDEN, node, text, remedy)
-
-
-def _set_by_kubeadm(argument: str, fixed: Mapping[str, tuple[str, ...]]) -> bool:
-    name, _, value = argument.partition("=")
-    return value in fixed[name] if name in fixed else bool(_ETCD_FLAGS.fullmatch(name))
 
 
 # ---- API versions ---------------------------------------------------------------------------------------------------

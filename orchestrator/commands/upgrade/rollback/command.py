@@ -38,6 +38,8 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.components.static_pods import find_other_data
 from orchestrator.maintenance.etcd import restore_tool
@@ -61,6 +63,7 @@ class PreparedRollback:
     to: Version
     plan: Plan
     losses: tuple[str, ...]  # descriptions of the data that the rollback loses
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
 
 
 def prepare(
@@ -69,7 +72,7 @@ def prepare(
     *,
     flags: DrainParams,
     drain_timeout_s: float | None,
-    detour: bool = True,
+    detour: bool | None = None,
     hooks: NodeHooks = NO_HOOKS,
     choice: SettingsChoice = _DEFAULT_CHOICE,
     say: Callable[[str], None],
@@ -90,14 +93,14 @@ def prepare(
     app.machines.add_nodes(nodes)
     if not down:
         refuse_unfinished(reader, _COMMAND, _concerned(nodes, node), nodes)
-    options = MaintenanceOptions(
-        runs.plan_name("rollback", app.clock.wall()), app.owner, flags, drain_timeout_s, hooks=hooks
-    )
-    is_control_plane = any(n.name == node and n.control_plane for n in nodes)
+    planes = [n.name for n in nodes if n.control_plane]
+    address = find_address(reader, planes, app.session.server) if len(planes) > 1 else None
+    name = runs.plan_name("rollback", app.clock.wall())
+    options = MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=address)
+    is_control_plane = node in planes
     if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
-        return PreparedRollback(
-            *trials.prepare(app, nodes, node, options.name, detour=detour, choice=choice, say=say), ()
-        )
+        to, plan = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
+        return PreparedRollback(to, plan, (), address)
     if of_services := services.prepare(app, node, None if down else nodes, options, say):
         return PreparedRollback(*of_services, ())
     cached = load_cached_cluster(app, node, down, say) if down else None
@@ -145,6 +148,7 @@ def _prepare_node(
         name=options.name,
         owner=app.owner,
         planes=planes,
+        api_address=options.api_address,
         flags=options.flags,
         drain_timeout_s=options.drain_timeout_s,
         data=data,
@@ -161,7 +165,7 @@ def _prepare_node(
     )
     if request.settings and not cached:
         check_kubectl(reader, node, to, choice.accept)
-    return PreparedRollback(to, rollback(node, to, kept, request), losses)
+    return PreparedRollback(to, rollback(node, to, kept, request), losses, options.api_address)
 
 
 def _concerned(nodes: Sequence[Node], node: str) -> list[str]:

@@ -17,6 +17,8 @@ from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, P
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import ApiUnreachable, LeaseLost
 from orchestrator.kube.versions import Version, minor
+from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.health.steps import HealthGate
@@ -48,6 +50,7 @@ class RollbackRequest:
     packages: bool = True  # the binaries come from packages
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
     hooks: NodeHooks = NO_HOOKS
+    api_address: ApiAddress | None = None
 
 
 def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
@@ -70,6 +73,7 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
     def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
         if request.packages:
             yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
+        yield from handover.hand_over(build, node, request.api_address)
         kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=planes)
         yield step(kubelet, PACKAGE_S, ":kubelet")
         if kept:
@@ -95,6 +99,7 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
             rollback=True,
         )
         yield step(gate, GATE_S, ":back")
+        yield from handover.take_back(build, node, request.api_address)
         if request.settings:
             yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)
 

@@ -18,7 +18,7 @@ from orchestrator.commands.upgrade.rollback.checks import (
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
 from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
-from orchestrator.commands.upgrade.trial import facts
+from orchestrator.commands.upgrade.trial import facts, record
 from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
@@ -26,6 +26,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of
 
 
@@ -33,13 +34,16 @@ def prepare(
     app: Connection,
     nodes: Sequence[Node],
     node: str,
-    name: str,
+    options: MaintenanceOptions,
     *,
-    detour: bool,
+    detour: bool | None,
     choice: SettingsChoice,
     say: Callable[[str], None],
 ) -> tuple[Version, Plan]:
-    """Return the old version, and a plan that rolls back `node`, or else all control plane nodes."""
+    """Return the old version, and a plan that rolls back `node`, or else all control plane nodes.
+
+    If `detour` is None, the trial's own option applies.
+    """
     reader = app.reader
     planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = reader.kubeadm_configuration()
@@ -69,14 +73,18 @@ def prepare(
         check_settings(reader, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
     staying = [host for plane, host in hosts.items() if plane not in serves]
+    if detour is None:
+        stored = record.read_options(reader, planes, trial)
+        detour = stored.detour if stored else True
     request = TrialRollback(
-        name,
+        options.name,
         planes,
         returning,
         member=members[0] if members and read_members(reader, members).statuses else "",
         ends=all(_is_back(host, to) for host in staying),
         detour=detour and len(planes) > 1,
         keep_settings=choice.keeps,
+        api_address=options.api_address,
     )
     if request.ends:
         check_kubectl(reader, returning[0].name, to, choice.accept)

@@ -10,8 +10,11 @@ from orchestrator.commands.upgrade.rollback.plan import KIND
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.commands.upgrade.trial.facts import ReturningControlPlane
+from orchestrator.commands.upgrade.trial.steps import store_options
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import minor
+from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
@@ -30,6 +33,7 @@ class TrialRollback:
     ends: bool  # the trial is over afterwards
     detour: bool = False  # redirect new connections while an API server restarts
     keep_settings: bool = False  # the old version keeps the settings of the current manifests
+    api_address: ApiAddress | None = None
 
 
 def rollback(request: TrialRollback) -> Plan:
@@ -59,20 +63,14 @@ def rollback(request: TrialRollback) -> Plan:
             address=node.address,
             provider=node.provider,
         )
+        yield from handover.hand_over(build, node.name, request.api_address)
         yield build.step(node.name, manifests, KUBEADM_S)
         # Only rolled-back API servers have to respond: the new version may be broken on the others.
         gate = HealthGate.Params(
             checks=("components", "api"), version=version, control_planes=back, lasts_s=LASTS_S, noted="", rollback=True
         )
         yield build.step(node.name, gate, GATE_S, ":back")
-
-    def kubeadm(node: ReturningControlPlane) -> Iterator[Step[Any]]:
-        if node.packages:
-            yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
-        yield build.step(
-            node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S
-        )
-        yield build.step(node.name, TidyHost.Params(), FILE_S)
+        yield from handover.take_back(build, node.name, request.api_address)
 
     build.wave(*map(prepare, returning))
     for done, node in enumerate(returning, start=1):
@@ -81,5 +79,15 @@ def rollback(request: TrialRollback) -> Plan:
     version = min(node.version for node in returning)
     if request.ends:
         build.add(returning[0].name, RestoreKubeadmSettings.Params(version=str(version)), FILE_S)
-    build.wave(*map(kubeadm, returning))  # last, so that a repository outage cannot block the rollback
+    # Last, so that a repository outage cannot block the rollback.
+    build.wave(*(_downgrade_kubeadm(build, node, ends=request.ends) for node in returning))
     return build.plan(KIND, f"roll back the trial to {version}")
+
+
+def _downgrade_kubeadm(build: PlanBuilder, node: ReturningControlPlane, *, ends: bool) -> Iterator[Step[Any]]:
+    if node.packages:
+        yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
+    yield build.step(node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
+    if ends:
+        yield store_options(build, node.name, "")
+    yield build.step(node.name, TidyHost.Params(), FILE_S)

@@ -278,7 +278,7 @@ def _check_options(options: UpgradeOptions) -> None:
     for given, flag, remedy in (
         (options.strategy == "replace", "--strategy replace", "use --strategy rolling: new machines need kubeadm"),
         (options.hosts, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
-        (any(o.startswith("--patches") for o in options.options), "--patches", "edit the units instead"),
+        (options.patches, "--patches", "edit the units instead"),
     ):
         if given:
             raise BadUsage(f"{flag} cannot be used when the components are systemd services", remedy=remedy)

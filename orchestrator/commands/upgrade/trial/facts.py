@@ -8,22 +8,20 @@ from dataclasses import dataclass, replace
 from posixpath import basename
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.emulation import FLAG, SINCE, Trial, configured_trial, running_trial
+from orchestrator.cluster.facts.emulation import Trial, configured_trial, running_trial
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
 from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor, parse
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.text import names
 
 #: Source: Kubernetes 1.32 is the first with version emulation, and with phases in `kubeadm upgrade apply`.
 FIRST = (1, 32)
 #: Findings about drains. A trial drains no node.
 _OF_DRAINS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
-#: The lines that a trial adds to a manifest.
-_ADDED = re.compile(rf"[-+] +(- --{FLAG}=.*|env:|- name: {SINCE}|value: \"\d{{4}}-[-\d]+T[:\d]+Z\")")
 _ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
 
 
@@ -105,37 +103,9 @@ def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], confi
 # ---- preflight ------------------------------------------------------------------------------------------------------
 
 
-def without_trial_edits(situation: Situation) -> Situation:
-    """Ignore the manifest differences that a trial causes: its flag, and the older etcd."""
-
-    def edited(host: HostFacts, diff: str) -> str:
-        files = re.split(r"^(?=--- )", diff, flags=re.MULTILINE)
-        return "".join(file for file in files if _by_hand(file, old_etcd=_is_ahead(host))).rstrip("\n")
-
-    diffs = {name: edited(situation.hosts[name], diff) for name, diff in situation.manifest_diffs.items()}
-    return replace(situation, manifest_diffs=diffs)
-
-
-def _is_ahead(host: HostFacts) -> bool:
-    """Return whether kubeadm has a newer minor version than the kubelet, as it is during a trial."""
-    return host.running is not None and _newer(host.kubeadm, host.running)
-
-
-def _by_hand(diff: str, *, old_etcd: bool) -> bool:
-    title, *lines = diff.splitlines() or [""]
-    changed = [line for line in lines[1:] if line.startswith(("+", "-"))]
-    return not (old_etcd and "/etcd.yaml" in title) and not all(_ADDED.fullmatch(line) for line in changed)
-
-
 def findings(phase: TrialPhase, situation: Situation, found: Iterable[Finding]) -> Iterator[Finding]:
     """Adapt the findings of the whole upgrade. They apply from the start, so that the trial can be finished."""
-    ahead = any(map(_is_ahead, situation.planes))
-    dropped = {*(_OF_DRAINS if phase is TrialPhase.BEGIN else ()), *(("EditedAddons",) if ahead else ())}
-    yield from (finding for finding in found if finding.check not in dropped)
-    if phase is TrialPhase.FINISH and ahead:
-        text = "CoreDNS, kube-proxy and etcd's manifest have not been checked for edits since the trial started"
-        remedy = "if you edited them during the trial, keep your changes with --patches"
-        yield Finding("EditedInTrial", Severity.NOTE, CLUSTER, text, remedy)
+    yield from (finding for finding in found if phase is not TrialPhase.BEGIN or finding.check not in _OF_DRAINS)
     if phase is TrialPhase.BEGIN:
         yield from _alpha_apis(situation.planes)
 

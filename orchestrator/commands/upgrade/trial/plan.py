@@ -16,7 +16,8 @@ from orchestrator.commands.upgrade.kubeadm.plan import (
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FILE_S
-from orchestrator.commands.upgrade.trial.steps import SetEmulation
+from orchestrator.commands.upgrade.trial.record import TrialOptions
+from orchestrator.commands.upgrade.trial.steps import SetEmulation, store_options
 from orchestrator.kube.versions import Stage, Version
 from orchestrator.maintenance.rolling.steps import TidyHost
 
@@ -46,6 +47,8 @@ class TrialMethod(KubeadmMethod):
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Put the emulated version into kubeadm's configuration, then upgrade only the static pods."""
         emulation = SetEmulation.Params(minor=_previous_minor(to), since=self.setup.trial_since)
+        stored = TrialOptions.of(self.options, emulation.minor).encode()
+        self.build.wave(*([store_options(self.build, node.name, stored)] for node in self.control_planes))
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
         checks = ("components", "api", "etcd", "leaders")
         for node in self.control_planes:
@@ -53,10 +56,15 @@ class TrialMethod(KubeadmMethod):
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self.steps.gate(node.name, "static-pods", *checks, version=str(to), lasting=True))
+            lane += self.steps.take_back(node.name)
             lane += self.steps.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
             self.pause("first-control-plane", node.name)
+
+    def etcd_flags(self, node: UpgradeNode) -> tuple[str, ...]:
+        """Leave etcd's manifest alone."""
+        return ()
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Skip everything that could not be rolled back."""
@@ -77,6 +85,11 @@ class FinishTrialMethod(KubeadmMethod):
         """End the trial, now that all downloads have succeeded, and upgrade as usual."""
         self.build.add(self.control_planes[0].name, SetEmulation.Params(minor=""), FILE_S)
         super().upgrade_control_plane(to, first_workers)
+
+    def end(self, path: Sequence[Stage]) -> None:
+        """Delete the trial's options."""
+        super().end(path)
+        self.build.wave(*([store_options(self.build, node.name, "")] for node in self.control_planes))
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Leave the addons to the last control plane node."""

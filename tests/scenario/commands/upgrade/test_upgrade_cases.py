@@ -15,6 +15,7 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
 from orchestrator.kube.versions import WorkerOrder
+from orchestrator.maintenance.edits.queries import RENDER
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
 from tests.fakes import apt_scripts, steps
@@ -65,11 +66,11 @@ class Asking(FakeSiteView):
         super().__init__(site)
         self._other = other
 
-    def ask(self, node, query, *words):
+    def ask(self, node, query, *words, stdin=None):
         other = self._other(node, query)
         if isinstance(other, Exception):
             raise other
-        answer = super().ask(node, query, *words)
+        answer = super().ask(node, query, *words, stdin=stdin)
         return answer.replace(*other) if other else answer
 
 
@@ -112,25 +113,6 @@ def nodes_of(plan, action):
 
 
 # ---- upgrade --------------------------------------------------------------------------------------------------------
-
-
-class Listening(Asking):
-    """Keeps what hosts are asked."""
-
-    asked = ()
-
-    def ask(self, node, query, *words):
-        self.asked = (*self.asked, (query.name, *words))
-        return super().ask(node, query, *words)
-
-
-def test_manifests_are_compared_with_the_patches_that_kubeadm_gets(site):
-    app = asking(site, lambda node, query: None)
-    app.reader = Listening(site, lambda node, query: None)
-
-    prepared(site, app=app, options=("--patches=/etc/patches",))
-
-    assert ("edited", "v1.36.3", "/etc/patches") in app.reader.asked
 
 
 def test_plan_covers_all_nodes_control_plane_first(site, said):
@@ -353,9 +335,9 @@ def test_manually_moved_etcd_data_blocks_the_upgrade(site):
     assert [f.check for f in refused if "2026-12-01 08:00 UTC" in f.text] == ["EtcdData"]
 
 
-@pytest.mark.parametrize("other", [LOST, ("@@diff 0", "@@diff 1")])
+@pytest.mark.parametrize("other", [LOST, ("@@manifest", "@@failed")])
 def test_manifests_that_cannot_be_compared_are_a_finding(site, other):
-    found = prepared(site, app=asking(site, lambda _, query: other if query is queries.EDITED else None))
+    found = prepared(site, app=asking(site, lambda _, query: other if query is RENDER else None))
 
     assert [(f.check, f.where) for f in found.unaccepted] == [("ManifestsNotCompared", "cp-1")]
 

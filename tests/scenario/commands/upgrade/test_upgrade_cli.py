@@ -199,13 +199,16 @@ def test_flags_reach_the_plan(blocked, apps):
     words += ["--kubeadm-timeout", "7m"]
     words += ["--before-node", "notify 'a b'", "--hook-timeout", "1m", "--hooks-on-node"]
 
+    for machine in apps.site.machines.values():
+        machine.files["/etc/p/kubeletconfiguration.yaml"] = b"maxPods: 50"
+
     wish = options_of(*words)
     blocked("apply", *words, "--accept", STRAY, "--ssh")
 
     [app] = apps
     assert (wish.to, wish.nodes, wish.accept, wish.workers) == ("1.37", ("cp-1", "node-1"), ("A", "B"), "last")
     assert (wish.max_unavailable, wish.pause_after, wish.drain_timeout_s) == (3, "first-worker", 120.0)
-    assert wish.options == ("--certificate-renewal=false", "--patches=/etc/p")
+    assert (wish.renews, wish.patches) == (False, "/etc/p")
     assert wish.kubeadm_timeout_s == 420.0
     assert (wish.flags.force, wish.flags.delete_emptydir_data, wish.flags.grace_period_s) == (True, True, 5)
     assert wish.flags.ignore_daemonsets
@@ -219,7 +222,9 @@ def test_flags_reach_the_plan(blocked, apps):
     )
     assert wish.hooks.after is None
     assert app.settings.ssh
-    assert {kubeadm.options for kubeadm in app.params("kubeadm.upgrade")} == {wish.options}
+    assert {kubeadm.options for kubeadm in app.params("kubeadm.upgrade")} == {
+        ("--certificate-renewal=false", "--patches=/etc/p")
+    }
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,7 @@ def test_progress_names_each_component_and_expected_api_downtime(tmp_path, plane
 def test_accepted_checks_and_extra_flags_reach_kubeadm(world):
     upgraded(world, "cp-1")
     installed(world, "node-1", TO, "kubeadm")
-    request = {"accept": ("Swap", "SystemVerification"), "options": ("--certificate-renewal=false",)}
+    request = {"accept": ("Swap", "SystemVerification"), "renews": False}
     stage = Stage(world, "kubeadm.upgrade", "node-1", request=request)
 
     assert stage.apply() == Done(Mentions("kubelet", "v1.37.2"))

@@ -6,6 +6,7 @@ import pytest
 
 from orchestrator.cluster.facts.packages import Package
 from orchestrator.commands.upgrade.preflight import all_checks
+from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
 from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
@@ -106,7 +107,7 @@ def test_every_finding_has_evidence_and_a_remedy():
         etcd=EtcdFacts(),
         available={},
         configuration="",
-        manifest_diffs={"cp1": "+ --v=4"},
+        edits=ClusterEdits(absent_addons=("coredns",)),
         clocks={"cp1": 0.0, "w1": 0.0, "w2": 100.0},
     )
 

@@ -284,17 +284,6 @@ def test_system_verification_is_a_note_in_a_container():
     assert only(made, "SystemVerification").severity is Severity.NOTE
 
 
-def test_manifests_that_were_edited_come_with_their_diff():
-    diff = "--- old\n+++ new\n@@ -1 +1 @@\n-    - --v=4\n-    - --audit-log-path=/x\n     - same"
-    made = situation(manifest_diffs={"cp1": diff})
-
-    one = only(made, "EditedManifests")
-
-    assert (one.severity, one.where, one.detail) == (Severity.ERROR, "cp1", diff)
-    assert "2 lines" in one.text
-    assert found(replace(made, upgrading=("w1",)), "EditedManifests") == []
-
-
 def test_stray_manifest_is_reported_with_the_command_to_move_it():
     copy = "/etc/kubernetes/manifests/etcd.yaml.backup"
 
@@ -303,21 +292,6 @@ def test_stray_manifest_is_reported_with_the_command_to_move_it():
     assert (one.severity, one.where) == (Severity.ERROR, "cp1")
     assert copy in one.text
     assert f"mv '{copy}' /etc/kubernetes/" in one.remedy
-
-
-def test_failed_manifest_comparison_is_reported():
-    made = situation(not_compared={"cp1": "no configuration"})
-
-    failed = only(made, "ManifestsNotCompared")
-    skipped = only(situation(plane(kubeadm=V137), worker(), manifest_diffs={}), "ManifestsNotCompared")
-
-    assert (failed.severity, failed.where) == (Severity.ERROR, "cp1")
-    assert "no configuration" in failed.text
-    assert "kubeadm upgrade diff v1.36.3" in failed.remedy
-    assert skipped.severity is Severity.WARNING
-    assert skipped.text == Mentions("v1.37.2", "v1.36.3")
-    assert found(replace(made, upgrading=("w1",)), "ManifestsNotCompared") == []
-    assert found(situation(to=(), manifest_diffs={}), "ManifestsNotCompared") == []
 
 
 def test_unreadable_certificates_are_an_error():

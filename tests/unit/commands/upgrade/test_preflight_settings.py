@@ -84,37 +84,6 @@ def with_etcd(*changes):
     return replace(host, manifests={**host.manifests, "etcd": replace(host.manifests["etcd"], text=text)})
 
 
-MORE = ("- --name=", "- --quota-backend-bytes=8589934592\n    - --name=")
-ARGUMENT = "etcd:\n  local:\n    extraArgs:\n    - name: {}\n      value: {}\n"
-
-
-@pytest.mark.parametrize(
-    ("changes", "configuration", "told"),
-    [
-        ((), "", []),
-        ((MORE,), "", ["--quota-backend-bytes=8589934592"]),
-        ((MORE,), ARGUMENT.format("quota-backend-bytes", '"8589934592"'), []),
-        ((MORE,), ARGUMENT.format("quota-backend-bytes", '"1"'), ["--quota-backend-bytes=8589934592"]),
-        ((("=/var/lib/etcd", "=/data/etcd"),), "", []),
-        ((("=/var/lib/etcd", "=/data/etcd"),), "etcd:\n  local:\n    dataDir: /data/etcd\n", []),
-        (
-            (("-metrics-urls=http://127.0.0.1", "-metrics-urls=http://0.0.0.0"),),
-            "",
-            ["--listen-metrics-urls=http://0.0.0.0:2381"],
-        ),
-        ((("-client-urls=https://127.0.0.1:2379", "-client-urls=https://[::1]:2379"),), "", []),
-    ],
-)
-def test_manual_flags_in_etcds_manifest_are_reported(changes, configuration, told):
-    made = situation(with_etcd(*changes), worker(), configuration=CONFIGURATION + configuration)
-
-    reported = found(made, "EditedManifests")
-
-    assert [f.detail.splitlines() for f in reported] == ([told] if told else [])
-    assert all(f.severity is Severity.ERROR and told[0] in f.text and "extraArgs" in f.remedy for f in reported)
-    assert found(replace(made, hops=()), "EditedManifests") == []
-
-
 BACKUP = "/var/lib/etcd-from-backup"
 #: What Kubernetes' guide changes when etcd is restored: the volume's path, and nothing else.
 RESTORED = ("path: /var/lib/etcd\n", f"path: {BACKUP}\n")
@@ -416,16 +385,6 @@ def test_a_setting_of_the_node_alone_does_not_help_the_new_kubelet():
 
     assert [(f.check, f.severity) for f in lost] == [("CgroupV1", Severity.ERROR), ("SwapOn", Severity.ERROR)]
     assert [(f.check, f.severity) for f in kept] == [("CgroupV1", Severity.WARNING)]
-
-
-def test_overwritten_kubelet_settings_are_reported_with_both_values():
-    host = kubelet("maxPods: 250\nresolvConf: /run/x\nfailSwapOn: false\n")
-
-    settings = "maxPods: 110\nfailSwapOn: false\nsyncFrequency: 1m\n"
-    told = next(f for f in found(situation(plane(), host, kubelet=settings), "KubeletSettings") if f.where == "w1")
-
-    assert told.severity == Severity.WARNING
-    assert told.text.endswith("maxPods 250 -> 110, syncFrequency unset -> 1m")
 
 
 def test_feature_gate_in_the_kubelet_configmap_is_reported():

@@ -23,18 +23,6 @@ from tests.fakes.world import FLAGS
 BEGIN, FINISH = TrialPhase.BEGIN, TrialPhase.FINISH
 ON = Trial(parse("1.36"), None)
 HOP = Stage(V137, workers=True)
-FLAG_ADDED = """\
---- /etc/kubernetes/manifests/kube-apiserver.yaml
-+++ new manifest
-@@ -40 +40,5 @@
-     - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key
-+    - --emulated-version=1.36
-+    env:
-+    - name: ORCHESTRATOR_TRIAL_SINCE
-+      value: "2026-12-26T01:59:21Z"
-"""
-BY_HAND = "--- /etc/kubernetes/manifests/kube-scheduler.yaml\n+++ new manifest\n-    - --v=4\n"
-OLD_ETCD = "--- /etc/kubernetes/manifests/etcd.yaml without flags\n+++ new manifest\n-    image: etcd:3.6.8-0\n"
 
 
 def flagged(host, flag):
@@ -95,21 +83,13 @@ def test_a_trial_has_nothing_to_do_when_components_and_configuration_have_its_ve
         facts.remaining_path((Stage(V136, workers=True), HOP), [plane()], CONFIGURATION)
 
 
-def test_only_what_somebody_edited_counts_as_an_edit_of_manifests():
-    diffs = dict.fromkeys(("cp1", "cp2"), FLAG_ADDED + BY_HAND + OLD_ETCD)
-
-    left = facts.without_trial_edits(situation(on_trial(), plane("cp2"), manifest_diffs=diffs)).manifest_diffs
-
-    assert left == {"cp1": BY_HAND.rstrip(), "cp2": (BY_HAND + OLD_ETCD).rstrip()}
-
-
 @pytest.mark.parametrize(
     ("phase", "host", "checks"),
     [
         (BEGIN, plane(), ["EditedAddons", "EtcdVersion"]),
         (BEGIN, flagged(plane(), "--runtime-config=a/v1alpha1=true"), ["EditedAddons", "EtcdVersion", "AlphaInTrial"]),
         (BEGIN, flagged(plane(), "--runtime-config=a/v1alpha1=false,b/v1beta1"), ["EditedAddons", "EtcdVersion"]),
-        (FINISH, on_trial(), ["SingleReplica", "EtcdVersion", "EditedInTrial"]),
+        (FINISH, on_trial(), ["SingleReplica", "EditedAddons", "EtcdVersion"]),
     ],
 )
 def test_findings_fit_what_the_command_changes(phase, host, checks):
@@ -163,7 +143,10 @@ def test_kubeadm_keeps_etcd_kubelets_and_addons_back_in_a_trial():
     skipped = "kubelet-config,addon,post-upgrade"
     assert f"upgrade apply --yes --etcd-upgrade=false --skip-phases=upload-config/kubelet,{skipped} v1.37.2" in first
     assert f"upgrade node --etcd-upgrade=false --skip-phases={skipped}" in second
-    assert outline(plan)[:4] == ["b etcd.snapshot", "b packages.prefetch", "a packages.prefetch", "b kubeadm.emulate"]
+    assert outline(plan)[:6] == [
+        "b etcd.snapshot", "b packages.prefetch", "a packages.prefetch", "b trial.options", "a trial.options",
+        "b kubeadm.emulate",
+    ]  # fmt: skip
 
 
 def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
@@ -176,8 +159,8 @@ def test_finish_leaves_the_addons_to_the_last_control_plane_that_has_work():
 
     steps = planned(FinishTrialMethod, *nodes).steps_of(UpgradeWithKubeadm.Params)
 
-    assert {s.node: (s.params.options, s.params.emulated) for s in steps} == {
-        "a": (("--skip-phases=addon",), ""), "b": ((), ""), "c": ((), ""), "w": ((), None),
+    assert {s.node: ("--skip-phases=addon" in s.params.options, s.params.emulated) for s in steps} == {
+        "a": (True, ""), "b": (False, ""), "c": (False, ""), "w": (False, None),
     }  # fmt: skip
 
 
@@ -190,6 +173,7 @@ def test_a_rollback_needs_a_repository_only_at_its_end_or_for_missing_images():
 
     assert outline(rollback(request)) == [
         "a packages.prefetch", "b etcd.snapshot", "a kubeadm.rollback", "a cluster.gate:back", "a kubeadm.settings",
-        "a packages.repository", "a packages.downgrade", "a host.tidy", "b packages.downgrade", "b host.tidy",
+        "a packages.repository", "a packages.downgrade", "a trial.options", "a host.tidy", "b packages.downgrade",
+        "b trial.options", "b host.tidy",
     ]  # fmt: skip
     assert "a kubeadm.settings" not in outline(rollback(replace(request, ends=False)))

@@ -29,7 +29,7 @@ upgrade to v1.37.2
 2 cp: kubeadm.upgrade, cluster.gate:followed, node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, \
 node.return, cluster.gate:settled, host.tidy
 2 a: packages.repository, packages.install
-3 a: cluster.note, kubeadm.upgrade, \
+3 a: cluster.note, kubeadm.upgrade, cluster.gate:api-ready, \
 node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, \
 cluster.gate:settled, host.tidy
 """
@@ -297,9 +297,9 @@ def test_workers_are_prepared_during_the_previous_node():
     assert others == [f"4 {name}: packages.repository, packages.install" for name in ("a", "b")]
     _, before, own = [line for line in shown(made).splitlines() if " c: " in line]
     assert before == "5 c: packages.repository, packages.install, kubeadm.upgrade"
-    assert own.startswith("6 c: cluster.note, node.cordon, node.drain, kubelet.upgrade, ")
+    assert own.startswith("6 c: cluster.note, cluster.gate:api-ready, node.cordon, node.drain, kubelet.upgrade, ")
     last = made.waves[4].lanes[0]
-    assert (last.node, last.steps[0].action) == ("p1", "kubeadm.upgrade")
+    assert (last.node, last.steps[0].action) == ("p1", "kubeadm.patches")
     assert {s.params.noted for s in last.steps if s.action == "cluster.gate"} == {"3/p1/cluster.note"}
     assert {s.node for wave in made.waves[1:4] for lane in wave.lanes for s in lane.steps} == {"p1", "p2", "p3"}
 
@@ -348,7 +348,7 @@ def test_options_reach_the_steps():
     made = plan(
         [*planes("cp"), *workers("a")],
         accept=("Swap",),
-        options=("--certificate-renewal=false",),
+        renews=False,
         close_connections=False,
         lasts_s=40.0,
         gate_s=300.0,

@@ -1,0 +1,103 @@
+"""Read the manual edits of a cluster before an upgrade: static pods, kubelet configurations and addons."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import disables, load_configuration
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, ClusterEdits
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import FactUnreadable, HostError
+from orchestrator.kube.versions import UpgradePath
+from orchestrator.maintenance.edits import queries, survey
+from orchestrator.maintenance.edits.survey import Comparison
+
+#: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
+_SKIPS_DISABLED_SINCE = (1, 32)
+#: Source: kubeadm's default for ClusterConfiguration.imageRepository.
+_IMAGE_REPOSITORY = "registry.k8s.io"
+
+
+def read_edits(
+    reader: ClusterReader, hosts: Sequence[HostFacts], configuration: str, path: UpgradePath, patches: str
+) -> ClusterEdits:
+    """Compare the hosts that are upgraded, and the addons if a control plane node is among them."""
+    kubelet = reader.component_configuration("kubelet")
+    by_name = {host.node: host for host in hosts}
+    nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet or "", patches))
+    found = ClusterEdits(nodes, kubelets_compared=kubelet is not None)
+    comparable = [host for host in hosts if host.control_plane and not nodes[host.node].problem]
+    if not comparable:
+        return found
+    host = min(comparable, key=lambda each: each.kubeadm or ())  # the one that is closest to the addons' version
+    skips_disabled = all(hop.to.line >= _SKIPS_DISABLED_SINCE for hop in path)
+    try:
+        return _with_addons(found, reader, host, configuration, patches, skips_disabled=skips_disabled)
+    except (FactUnreadable, HostError) as err:
+        return replace(found, addons=Comparison(problem=str(err)))
+
+
+def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> Comparison:
+    try:
+        files = queries.read_files(reader, host.node, patches)
+        found = survey.compare_kubelet(files, kubelet)
+        if not host.control_plane:
+            return found
+        if host.kubeadm is None or (host.server and host.kubeadm.line < host.server.line):
+            problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.server}"
+            return found | Comparison(problem=problem, remedy=f"install kubeadm {host.server} on {host.node}")
+        kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
+        return survey.compare_static_pods(kubeadm, files) | found
+    except (FactUnreadable, HostError) as err:
+        return Comparison(problem=str(err), remedy=err.remedy)
+
+
+def _with_addons(
+    found: ClusterEdits,
+    reader: ClusterReader,
+    host: HostFacts,
+    configuration: str,
+    patches: str,
+    *,
+    skips_disabled: bool,
+) -> ClusterEdits:
+    read = queries.read_addons(reader, host.node)
+    disabled = {name for name, section in ADDON_SECTIONS.items() if disables(configuration, section)}
+    # Somebody else has installed a disabled addon, as Kubespray does with CoreDNS.
+    current = {name: addon for name, addon in read.items() if addon and not (name in disabled and skips_disabled)}
+    files = queries.read_files(reader, host.node, patches)
+    kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
+    comparison, rejected = survey.compare_addons(kubeadm, current, files.patches)
+    if unread := sorted(ADDON_SECTIONS.keys() - read.keys()):
+        comparison = replace(comparison, problem=f"kubectl on {host.node} cannot read {' and '.join(unread)}")
+    return replace(
+        found,
+        addons=comparison,
+        absent_addons=tuple(name for name, addon in read.items() if addon is None and name not in disabled),
+        rejected_addons=rejected,
+        rejected_job=_try_health_check_job(reader, host, configuration),
+    )
+
+
+def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration: str) -> str:
+    """Return why the API server would reject the Job that kubeadm uses as a health check; "" if it accepts it."""
+    # Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The Job controller creates the pod.
+    repository = (load_configuration(configuration) or {}).get("imageRepository") or _IMAGE_REPOSITORY
+    tag = max((image.rpartition(":")[2] for image in host.images if "/pause:" in image), default="latest")
+    name = "upgrade-health-check"
+    metadata = {"name": f"{name}-0", "namespace": "kube-system"}
+    spec = {
+        "restartPolicy": "Never",
+        "securityContext": {"runAsUser": 999, "runAsGroup": 999, "runAsNonRoot": True},
+        "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}],
+        "containers": [{"name": name, "image": f"{repository}/pause:{tag}", "args": ["-v"]}],
+    }
+    job_spec = {"backoffLimit": 0, "template": {"spec": spec}}
+    job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": job_spec}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    controller = "--as=system:serviceaccount:kube-system:job-controller"
+    _, error = queries.dry_run(reader, host.node, job, "create")
+    return error or queries.dry_run(reader, host.node, pod, "create", controller)[1]

@@ -1,0 +1,149 @@
+"""Preflight checks of manual edits: which ones the upgrade keeps, which it would lose, and which it must not. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.maintenance.edits.settings import (
+    ADDONS,
+    KUBE_PROXY,
+    KUBELET,
+    Edit,
+    as_manifest,
+    describe,
+    describe_edit,
+)
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.output.text import count
+
+KEEP_EDITS = "--keep-edits"
+KEEP_HINT = f"to keep them, add {KEEP_EDITS}"
+_KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
+_API_SERVER, _ENCRYPTION = "kube-apiserver", "encryption-provider-config"
+#: Component -> the flags that say where its data is stored, or how. Source: their `--help`.
+_DATA_FLAGS = {
+    _API_SERVER: (_ENCRYPTION, "etcd-prefix", "etcd-servers-overrides", "storage-backend"),
+    "etcd": ("wal-dir",),
+}
+
+
+def manual_edits(situation: Situation) -> Iterator[Finding]:
+    """List the edits that the upgrade keeps, and those that it would lose."""
+    kept: dict[str, Sequence[Edit]] = {}
+    lost: dict[str, Sequence[Edit]] = {}
+    unkeepable: dict[str, Sequence[Edit]] = {}
+    for where, comparison in {**situation.edits.nodes, CLUSTER: situation.edits.addons}.items():
+        (kept if situation.keeps_edits else lost)[where] = comparison.keepable
+        unkeepable[where] = comparison.unkeepable
+    for where, edits in _shared(kept):
+        text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
+        yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
+    for where, edits in _shared(lost):
+        yield from _lost(where, edits, KEEP_HINT)
+    for where, edits in _shared(unkeepable):
+        yield from _lost(where, edits, _unkeepable_hint(edits), ", which no patch can keep")
+
+
+def _shared(by_place: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
+    """Group edits by the nodes that have them. Identical findings of several nodes are shown once."""
+    places: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+    for where, edits in by_place.items():
+        for edit in edits:
+            places[edit.target, describe_edit(edit)].append(where)
+    for where, edits in by_place.items():
+        groups: defaultdict[tuple[str, ...], list[Edit]] = defaultdict(list)
+        for edit in edits:
+            groups[tuple(places[edit.target, describe_edit(edit)])].append(edit)
+        yield from ((where, group) for group in groups.values())
+
+
+def _lost(where: str, edits: Sequence[Edit], remedy: str, remark: str = "") -> Iterator[Finding]:
+    if settings := [describe_edit(edit) for edit in edits if edit.target == KUBELET]:
+        text = f"the upgrade will overwrite this node's own kubelet settings: {', '.join(settings)}"
+        yield Finding("KubeletSettings", Severity.WARNING, where, text, remedy)
+    if others := [edit for edit in edits if edit.target != KUBELET]:
+        check = "EditedAddons" if others[0].target in ADDONS else "EditedManifests"
+        text = f"kubeadm would overwrite {count(len(others), 'manual edit')}{remark}"
+        yield Finding(check, Severity.ERROR, where, text, remedy, "\n".join(describe(others)))
+
+
+def _unkeepable_hint(edits: Sequence[Edit]) -> str:
+    hints = []
+    if any(edit.name == "image" for edit in edits):
+        hints.append(f"to use other images, set imageRepository or imageTag:\n{_KUBEADM_MAP}")
+    if any(edit.target == KUBE_PROXY for edit in edits):
+        hints.append("kubeadm before 1.37 cannot patch kube-proxy: repeat your edits after the upgrade")
+    return "\n".join(hints) or "check their spelling, or repeat them after the upgrade"
+
+
+def not_compared(situation: Situation) -> Iterator[Finding]:
+    """Find what could not be checked for edits."""
+    for where, comparison in {**situation.edits.nodes, CLUSTER: situation.edits.addons}.items():
+        if comparison.problem:
+            text = f"cannot check for manual edits, which would be lost: {comparison.problem}"
+            remedy = comparison.remedy or "fix that, or look for edits yourself: `kubeadm upgrade diff`"
+            yield Finding("ManifestsNotCompared", Severity.ERROR, where, text, remedy)
+    if situation.keeps_edits and not situation.edits.kubelets_compared:
+        text = "cannot keep the kubelets' own settings: you are not allowed to read the ConfigMap kubelet-config"
+        remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
+        yield Finding("ManifestsNotCompared", Severity.ERROR, CLUSTER, text, remedy)
+
+
+# ---- settings that the stored data depends on -----------------------------------------------------------------------
+
+
+def data_settings(situation: Situation) -> Iterator[Finding]:
+    """Find settings without which the stored data would be unreadable. No `--accept` can drop them."""
+    for host in (host for host in situation.touched if host.node in situation.edits.nodes):
+        can_keep = not situation.keeps_edits and any(situation.edits.nodes[host.node].keepable)
+        for component in (name for name in _DATA_FLAGS if name in host.manifests):
+            if lost := list(_lost_data_settings(situation, host, component)):
+                text = f"{component} needs these settings to read the stored data, but would lose them"
+                remedy = KEEP_HINT if can_keep else f"give kubeadm's configuration the same values:\n{_KUBEADM_MAP}"
+                yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(lost))
+
+
+def _lost_data_settings(situation: Situation, host: HostFacts, component: str) -> Iterator[str]:
+    now, flags = host.manifests[component], _DATA_FLAGS[component]
+    document = situation.next_documents(host.node).get(component)
+    if document is None:  # kubeadm did not say what it would write
+        yield from (f"--{flag}" for flag in flags if now.flag(flag) and flag not in situation.configuration)
+        return
+    then = as_manifest(component, document)
+    if "etcd" not in host.manifests and not set(_etcd_servers(now)) & set(_etcd_servers(then)):
+        yield f"--etcd-servers={now.flag('etcd-servers')}"
+    for flag in flags:
+        value = now.flag(flag)
+        starts_encrypting = flag == _ENCRYPTION and not value
+        if value != then.flag(flag) and not starts_encrypting:
+            yield f"--{flag}={value}" if value else f"no --{flag}"
+        elif value and now.host_path(value) != then.host_path(value):
+            yield f"the volume with {value}"
+    if now.flag(_ENCRYPTION):
+        yield from _possible_kms_plugins(now, then)
+
+
+def _etcd_servers(server: Manifest) -> list[str]:
+    return server.flag("etcd-servers").split(",")
+
+
+def _possible_kms_plugins(now: Manifest, then: Manifest) -> Iterator[str]:
+    """Yield lost sidecars, and lost volumes that no flag refers to. Only the file with the keys names a KMS socket."""
+    # Source: Kubernetes' documentation, "Using a KMS provider for data encryption".
+    staying = {container.get("name") for container in then.spec["containers"]}
+    for container in now.spec["containers"]:
+        if container is not now.container and container.get("name") not in staying:
+            yield f"the container {container.get('name')}, which may be a KMS plugin"
+    for inner, outer in now.mounts:
+        is_for_a_flag = any(f"{value}/".startswith(f"{inner}/") for _, value in now.flags)
+        if then.host_path(inner) != outer and not is_for_a_flag:
+            yield f"the volume at {inner}, which may contain a KMS plugin's socket"
+
+
+#: The checks of this module, for `all_checks`.
+CHECKS = (manual_edits, not_compared, data_settings)

@@ -1,0 +1,83 @@
+"""The options of a trial. Each control plane node stores them, so that any machine can end the trial with them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+import msgspec
+
+from orchestrator.cluster.facts.emulation import Trial
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.timeouts import KUBEADM_S
+from orchestrator.errors import FactUnreadable
+from orchestrator.kube.versions import minor
+from orchestrator.maintenance.edits.queries import read_file
+
+#: A file, because a restore of an older snapshot would delete a ConfigMap without ending the trial.
+PATH = "/etc/kubernetes/upgrade-trial.json"
+
+
+class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
+    """How a trial was started."""
+
+    emulated: str  # the trial's minor version, such as `1.36`
+    patches: str = ""
+    keep_edits: bool = False
+    renews: bool = True
+    close_connections: bool = True
+    detour: bool = True
+    kubeadm_timeout_s: float = KUBEADM_S
+
+    @classmethod
+    def of(cls, options: UpgradeOptions, emulated: str) -> TrialOptions:
+        """Return the options that the end of a trial reuses."""
+        return cls(emulated, **{name: getattr(options, name) for name in _FLAGS})
+
+    def encode(self) -> str:
+        """Return the contents of the file."""
+        return msgspec.json.encode(self).decode()
+
+
+#: Field -> its flag.
+_FLAGS = {
+    "patches": "--patches",
+    "keep_edits": "--keep-edits",
+    "renews": "--certificate-renewal",
+    "close_connections": "--close-connections",
+    "detour": "--detour",
+    "kubeadm_timeout_s": "--kubeadm-timeout",
+}
+
+
+def read_options(reader: ClusterReader, control_planes: Iterable[str], trial: Trial) -> TrialOptions | None:
+    """Return how a trial was started; None if an earlier release or somebody else started it."""
+    for node in control_planes:
+        if text := read_file(reader, node, PATH):
+            try:
+                stored = msgspec.json.decode(text, type=TrialOptions)
+            except msgspec.MsgspecError as err:
+                remedy = "delete that file, and pass the trial's options again, such as --patches or --keep-edits"
+                raise FactUnreadable(f"{node}: cannot parse {PATH}: {err}", remedy=remedy) from err
+            if stored.emulated == minor(trial.emulated):
+                return stored
+    return None
+
+
+def with_trial_options(options: UpgradeOptions, stored: TrialOptions | None) -> tuple[UpgradeOptions, list[str]]:
+    """Fill in the trial's options, except for those on the command line. Also return them as flags."""
+    if stored is None:
+        return options, []
+    reused = {
+        name: getattr(stored, name)
+        for name, flag in _FLAGS.items()
+        if flag not in options.typed and getattr(options, name) != getattr(stored, name)
+    }
+    return replace(options, **reused), [_as_flag(_FLAGS[name], value) for name, value in reused.items()]
+
+
+def _as_flag(flag: str, value: object) -> str:
+    if isinstance(value, bool):
+        return flag if value else flag.replace("--", "--no-")
+    return f"{flag} {value:.0f}s" if isinstance(value, float) else f"{flag} {value}"

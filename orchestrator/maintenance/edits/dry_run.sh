@@ -1,0 +1,11 @@
+# Have the API server apply its defaults and policies to the object on standard input, without storing it.
+# Parameters: arguments...
+. ./cluster/facts/frame.sh
+. ./cluster/facts/layout.sh
+set -u
+exec 3>&1
+errors=$({
+  kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system "$@" --dry-run=server -o json \
+    -f - | { heading object; body; } >&3
+} 2>&1)
+heading errors; printf '%s\n' "$errors" | body

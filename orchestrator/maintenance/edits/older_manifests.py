@@ -1,0 +1,115 @@
+"""What kubeadm itself writes differently into a static pod from one version to the next. Pure.
+
+Source: kubeadm 1.30 to 1.38, `phases/controlplane` and `phases/etcd/local.go`.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Mapping
+from typing import Any
+
+from orchestrator.kube.versions import Version
+from orchestrator.maintenance.edits.settings import component_index
+
+Pod = dict[str, Any]
+
+_PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
+#: Since 1.34, probes refer to their port by this name, and manifests have no empty creationTimestamp.
+_PROBE_PORT, _NAMED_PORTS_SINCE = "probe-port", (1, 34)
+#: The controller manager had this volume until 1.35.
+_FLEXVOLUME = "flexvolume-dir"
+#: The prefix of an etcd 3.6 flag -> its equivalent in etcd 3.5.
+_ETCD_3_5_FLAGS = {
+    "--feature-gates=InitialCorruptCheck=": "--experimental-initial-corrupt-check=",
+    "--watch-progress-notify-interval=": "--experimental-watch-progress-notify-interval=",
+}
+#: etcd reads these only at its first start, and each upgrade rewrites them.
+_ETCD_BOOTSTRAP_FLAGS = ("--initial-cluster=", "--initial-cluster-state=")
+
+
+def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
+    """Return a pod as the kubeadm that wrote `old` would have written it, apart from its image."""
+    result = copy.deepcopy(dict(pod))
+    container, old_container = _container(result), _container(old)
+    if not any(port.get("name") == _PROBE_PORT for port in old_container.get("ports") or ()):
+        _use_port_numbers(container)
+    _use_old_probe_paths(container, old_container)
+    _use_old_etcd_flags(container, old_container)
+    _restore_flexvolume(result, old)
+    result.setdefault("metadata", {}).pop("creationTimestamp", None)
+    if "creationTimestamp" in (old.get("metadata") or {}):
+        result["metadata"]["creationTimestamp"] = None
+    return result
+
+
+def in_style_of_version(pod: Mapping[str, Any], version: Version) -> Pod:
+    """Like `in_style_of`, if only the older Kubernetes version is known."""
+    result = copy.deepcopy(dict(pod))
+    if version.line < _NAMED_PORTS_SINCE:
+        _use_port_numbers(_container(result))
+        result["metadata"]["creationTimestamp"] = None
+    return result
+
+
+def _container(pod: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the component's container, which has the pod's name."""
+    name = str((pod.get("metadata") or {}).get("name"))
+    container: dict[str, Any] = pod["spec"]["containers"][component_index(name, pod)]
+    return container
+
+
+def set_list(parent: dict[str, Any], key: str, items: list[Any]) -> None:
+    """Set a list, or leave it out if it is empty, as kubeadm does."""
+    parent.pop(key, None)
+    if items:
+        parent[key] = items
+
+
+def _http_probes(container: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    return {name: request for name in _PROBES if (request := (container.get(name) or {}).get("httpGet"))}
+
+
+def _use_port_numbers(container: dict[str, Any]) -> None:
+    ports = container.get("ports") or ()
+    numbers = [port.get("containerPort") for port in ports if port.get("name") == _PROBE_PORT]
+    for request in _http_probes(container).values():
+        if numbers and request.get("port") == _PROBE_PORT:
+            request["port"] = numbers[0]
+    set_list(container, "ports", [port for port in ports if port.get("name") != _PROBE_PORT])
+
+
+def _use_old_probe_paths(container: dict[str, Any], old: dict[str, Any]) -> None:
+    """Undo the change from /healthz to /livez and /readyz, which older schedulers and etcds do not serve."""
+    old_requests = _http_probes(old)
+    if not old_requests.get("livenessProbe", {}).get("path", "").startswith("/health"):
+        return
+    for name, request in _http_probes(container).items():
+        if request.get("path") not in ("/livez", "/readyz"):
+            continue
+        if name in old_requests:
+            request["path"] = old_requests[name].get("path")
+        else:
+            del container[name]
+
+
+def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
+    old_words = [str(word) for key in ("command", "args") for word in old.get(key) or ()]
+    words = [word for word in container["command"] if not word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
+    words += [word for word in old_words if word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
+    for new_start, old_start in _ETCD_3_5_FLAGS.items():
+        if any(word.startswith(old_start) for word in old_words):
+            # With more gates than kubeadm's, the flag stays, and the flag check reports it.
+            words = [word if "," in word else word.replace(new_start, old_start) for word in words]
+    container["command"] = words
+
+
+def _restore_flexvolume(pod: Pod, old: Mapping[str, Any]) -> None:
+    for parent, old_parent, key in (
+        (pod["spec"], old["spec"], "volumes"),
+        (_container(pod), _container(old), "volumeMounts"),
+    ):
+        present = parent.get(key) or []
+        dropped = [each for each in old_parent.get(key) or () if each.get("name") == _FLEXVOLUME]
+        if dropped and not any(each.get("name") == _FLEXVOLUME for each in present):
+            parent[key] = sorted([*present, *dropped], key=lambda each: str(each.get("name")))

@@ -1,0 +1,195 @@
+"""Ask a host what it has, and ask its kubeadm what it would write instead."""
+
+from __future__ import annotations
+
+import json
+import re
+import tempfile
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, NO_MESSAGE, STATIC, load_configuration
+from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
+from orchestrator.cluster.facts.sections import Query, Sections, define, sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.edits import archive, patches
+from orchestrator.maintenance.edits.patches import PatchFiles
+from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document
+from orchestrator.shell import script
+from orchestrator.text import without_passwords
+
+READ_FILES = define("kubeadm-files", script(__file__, "read_files.sh"), 30.0)
+READ_ADDONS = define("addons", script(__file__, "read_addons.sh"), 60.0)
+RENDER = define("render", script(__file__, "render.sh"), 120.0)
+DRY_RUN = define("dry-run", script(__file__, "dry_run.sh"), 60.0)
+
+#: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
+KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
+_MANIFESTS = {name: f"/etc/kubernetes/manifests/{name}.yaml" for name in STATIC}
+#: Source: kubeadm 1.34, `GetAPIEndpoint`: an upgrade takes the node's address from this annotation.
+_ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
+#: What a ClusterConfiguration adds to a static pod. Source: kubeadm.k8s.io/v1beta4, `ControlPlaneComponent`.
+_EXTRAS = ("extraArgs", "extraVolumes", "extraEnvs")
+#: Source: kubeadm 1.34, `phases/addons/dns/manifests.go` and `phases/addons/proxy/manifests.go`.
+_ADDON_KINDS = ("Deployment", "DaemonSet")
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFiles:
+    """The files of a node that kubeadm writes or reads in an upgrade."""
+
+    manifests: Mapping[str, Manifest]
+    kubelet: Document | None  # None if the node does not use kubeadm's file, or the file is not valid
+    patches: PatchFiles = field(default_factory=dict)  # the user's own
+    saved: PatchFiles = field(default_factory=dict)  # those in `patches.DIRECTORY`
+
+    @property
+    def documents(self) -> dict[str, Document]:
+        """The static pods and the kubelet's configuration, by target."""
+        pods = {name: manifest.document for name, manifest in self.manifests.items() if manifest.container}
+        return pods if self.kubelet is None else {**pods, KUBELET: self.kubelet}
+
+
+def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFiles:
+    """Read a node's files. `directory` has the user's patches; raise FactUnreadable if it does not exist."""
+    directory = directory.rstrip("/")
+    paths = dict.fromkeys((*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY, directory or patches.DIRECTORY))
+    parts = sections(reader.ask(node, READ_FILES, *paths))
+    if directory and directory != patches.DIRECTORY and (*directory.split(),) in _missing(parts):
+        raise FactUnreadable(
+            f"{node} has no directory {directory}",
+            remedy=f"kubeadm reads --patches on every node, so create it on {node}, even if it stays empty",
+        )
+    files = _files(parts)
+    own = _below(directory, files) if directory else {}
+    if directory == patches.DIRECTORY:
+        own = {name: text for name, text in own.items() if not patches.is_generated(name)}
+    uses_kubeadms_file = reader.layout(node).kubelet_config == KUBELET_CONFIG
+    return NodeFiles(
+        {name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
+        load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
+        own,
+        _below(patches.DIRECTORY, files),
+    )
+
+
+def read_file(reader: ClusterReader, node: str, path: str) -> str:
+    """Return the text of a YAML or JSON file; "" if there is none."""
+    return _files(sections(reader.ask(node, READ_FILES, path))).get(path, "")
+
+
+def _files(parts: Sections) -> dict[str, str]:
+    return dict(section.text.partition("\n")[::2] for section in parts.get("file", ()))
+
+
+def _missing(parts: Sections) -> list[tuple[str, ...]]:
+    return [section.words for section in parts.get("missing", ())]
+
+
+def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
+    prefix = f"{directory}/"
+    return {path.removeprefix(prefix): f"{text}\n" for path, text in files.items() if path.startswith(prefix)}
+
+
+def read_addons(reader: ClusterReader, node: str) -> dict[str, Document | None]:
+    """Return the addons by name; None for one that does not exist. Those that cannot be read are left out."""
+    found = sections(reader.ask(node, READ_ADDONS)).get("addon", ())
+    return {section.words[0]: json.loads(section.text) if section.text.strip() else None for section in found}
+
+
+def dry_run(reader: ClusterReader, node: str, document: Document, *arguments: str) -> tuple[Document | None, str]:
+    """Return an object as the API server would store it after a kubectl command, or None and why it would not."""
+    parts = _ask_with_input(reader, node, DRY_RUN, arguments, json.dumps(document, default=str).encode())
+    if stored := parts.text("object"):
+        return json.loads(stored), ""
+    errors = [line for line in parts.text("errors").splitlines() if not line.startswith("Warning:")]
+    return None, " ".join(" ".join(errors).split()) or "no response"
+
+
+@dataclass(frozen=True, slots=True)
+class Kubeadm:
+    """The kubeadm of one control plane node."""
+
+    reader: ClusterReader
+    node: str
+    version: str
+    configuration: str  # the ClusterConfiguration, as YAML
+    api_server: Manifest  # the node's current one
+
+    def render(self, targets: Iterable[str], files: PatchFiles, *, extras: bool = True) -> dict[str, Document]:
+        """Return what kubeadm would write with these patches. Raise FactUnreadable if it fails.
+
+        Without `extras`, the flags, volumes and variables of the ClusterConfiguration are left out.
+        """
+        targets = [target for target in targets if target != KUBELET]
+        if not targets:
+            return {}
+        inputs = {f"patches/{name}": text for name, text in files.items()}
+        inputs["configuration.yaml"] = self._init_configuration(extras=extras)
+        phases = dict.fromkeys("control-plane" if target in CONTROL_PLANE else target for target in targets)
+        parts = _ask_with_input(self.reader, self.node, RENDER, phases, archive.pack(inputs))
+        documents = {name: manifest.document for name, manifest in parse_manifests(parts.get("manifest", ())).items()}
+        documents |= {section.words[0]: _workload(section.text) for section in parts.get("addon", ())}
+        if "failed" in parts or not all(documents.get(target) for target in targets):
+            raise FactUnreadable(
+                f"kubeadm on {self.node} cannot write the new manifests: {_kubeadm_error(parts.text('failed'))}",
+                remedy="fix kubeadm's ClusterConfiguration or the patches",
+            )
+        return {target: documents[target] for target in targets}
+
+    def has_extras(self, targets: Iterable[str]) -> bool:
+        """Return whether the ClusterConfiguration may add something to one of these targets."""
+        is_plain = self._init_configuration(extras=False) == self._init_configuration(extras=True)
+        return not is_plain and not set(targets) <= {KUBELET, *ADDONS}
+
+    def _init_configuration(self, *, extras: bool) -> str:
+        cluster = load_configuration(self.configuration) or {}
+        cluster["kubernetesVersion"] = self.version
+        components = [cluster.get(name) for name in ("apiServer", "controllerManager", "scheduler")]
+        for component in [*components, (cluster.get("etcd") or {}).get("local")]:
+            if not extras and isinstance(component, dict):
+                for key in _EXTRAS:
+                    component.pop(key, None)
+        annotation = str((self.api_server.metadata.get("annotations") or {}).get(_ENDPOINT, ""))
+        address, _, port = annotation.rpartition(":")
+        port = port or self.api_server.flag("secure-port")
+        node = {
+            "apiVersion": cluster.get("apiVersion"),
+            "kind": "InitConfiguration",
+            "localAPIEndpoint": {
+                "advertiseAddress": address.strip("[]") or self.api_server.flag("advertise-address"),
+                "bindPort": int(port) if port.isdigit() else 6443,
+            },
+            # With a socket, kubeadm does not look for one, which fails on a host with two container runtimes.
+            "nodeRegistration": {"name": self.node, "criSocket": "unix:///var/run/containerd/containerd.sock"},
+            "patches": {"directory": "patches"},
+        }
+        return yaml.safe_dump_all([cluster, node])
+
+
+def _ask_with_input(reader: ClusterReader, node: str, query: Query, words: Iterable[str], stdin: bytes) -> Sections:
+    with tempfile.NamedTemporaryFile(prefix="orchestrator-input-") as file:
+        file.write(stdin)
+        file.flush()
+        return sections(reader.ask(node, query, *words, stdin=Path(file.name)))
+
+
+def _workload(printed: str) -> Any:
+    """Return the Deployment or DaemonSet of an addon. kubeadm prints no line break after `---`."""
+    documents = (load_configuration(text) or {} for text in re.split(r"^---", printed, flags=re.MULTILINE)[1:])
+    return next((document for document in documents if document.get("kind") in _ADDON_KINDS), None)
+
+
+def _kubeadm_error(output: str) -> str:
+    """Return kubeadm's message without its log lines, and without the patch that it quotes."""
+    lines = [
+        line for line in output.splitlines() if line.strip() and not re.match(r"[IW]\d{4} |To see the stack", line)
+    ]
+    if lines and "patch" in lines[0]:  # the patch follows on its own lines, and then the cause after a colon
+        lines = [lines[0], *(line.removeprefix(": ") for line in lines[1:] if line.startswith(": "))]
+    return without_passwords(" ".join(lines))[:400] or NO_MESSAGE

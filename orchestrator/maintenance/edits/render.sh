@@ -1,0 +1,24 @@
+# Print what kubeadm would write for these targets: `control-plane`, `etcd`, `coredns` or `kube-proxy`.
+# Standard input is a tar archive with `configuration.yaml`, and with the directory `patches` that it refers to.
+# Source: kubeadm 1.34: `upgrade diff` knows no patches, but the phases of `init` use the same code as an upgrade.
+# Parameters: targets...
+. ./at_exit.sh
+. ./cluster/facts/frame.sh
+. ./cluster/facts/layout.sh
+. ./cluster/facts/proxies.sh
+set -u
+dir=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || exit 1
+at_exit 'rm -rf -- "$dir"'
+cd "$dir" && mkdir patches written && tar -x -m -o -f - || exit 1
+export KUBEADM_INIT_DRYRUN_DIR="$dir/written"
+phase() { with_proxies kubeadm init phase "$@" --config=configuration.yaml > printed 2> errors; }
+for target; do
+  case $target in
+    control-plane) phase control-plane all --dry-run ;;
+    etcd) phase etcd local --dry-run ;;
+    *) phase addon "$target" --print-manifest && { heading addon "$target"; body < printed; } ;;
+  esac || { heading failed "$target"; body < errors; }
+done
+for file in written/*.yaml; do
+  if [ -f "$file" ]; then heading manifest "$file"; body < "$file"; fi
+done

@@ -1,0 +1,246 @@
+"""Find the manual edits of static pods, kubelet configurations and addons by comparing parsed settings. Pure.
+
+A setting is a manual edit if kubeadm would neither write it by default, nor with the cluster's configuration and
+patches. So a change that is only in the configuration so far is not an edit, and the upgrade applies it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from orchestrator.cluster.facts import emulation
+from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.manifest import Manifest, parse_flags
+from orchestrator.kube.durations import parse_duration
+from orchestrator.kube.wire import quantity
+from orchestrator.text import without_passwords
+
+Document = Mapping[str, Any]
+#: The keys that lead to a setting. An item of a list is `[NAME]`, and a flag is the only key, such as `--v`.
+SettingPath = tuple[str, ...]
+
+#: The targets of edits are the static pods in `STATIC`, and these.
+KUBELET, COREDNS, KUBE_PROXY = "kubelet", "coredns", "kube-proxy"
+ADDONS = (COREDNS, KUBE_PROXY)
+#: The words of a static pod's command that come before its flags.
+COMMAND = ("command",)
+
+#: etcd reads the `initial-cluster` flags and its name only on its first start, and must never start again with
+#: `force-new-cluster`. Another check covers the data directory. Source: etcd, "Configuration options".
+_ETCD_OWN = re.compile(r"--(name|data-dir|force-new-cluster|initial-cluster(-state|-token)?)")
+_ETCD_DATA = "etcd-data"
+#: kubeadm finds these on each host. Source: kubeadm 1.34, `componentconfigs/kubelet_unix.go` and `postupgrade.go`.
+_KUBELET_OWN = {"apiVersion", "kind", "containerRuntimeEndpoint"}
+_RESOLVED = "/run/systemd/resolve/resolv.conf"
+#: kubeadm keeps the number of replicas, and passes on the proxies of its environment. Source: kubeadm 1.34,
+#: `phases/addons` and `GetProxyEnvVars`.
+_PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
+_NOT_SETTINGS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.SINCE}]"}
+#: kubeadm leaves these fields out if they are false. Source: Kubernetes' API, core/v1: booleans that are not pointers.
+_FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "stdinOnce", "tty"}
+#: In these mappings, an empty text is a value.
+_LABELS = {"labels", "annotations", "nodeSelector", "matchLabels"}
+_UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-plugins", "--disable-admission-plugins"}
+_SECRET_FLAG = re.compile(r"(password|secret|token)$")
+_MAX_VALUE_LENGTH = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """A setting that differs from what kubeadm would write."""
+
+    target: str
+    path: SettingPath
+    value: Any  # None if the setting was removed. A flag has a list of values
+    replacement: Any = None  # what kubeadm would write; None for nothing
+
+    @property
+    def flag(self) -> str:
+        """The flag, such as `--v`; "" for other settings."""
+        return self.path[0] if self.path[0].startswith("--") else ""
+
+    @property
+    def digest(self) -> str:
+        """Identifies the value without revealing it, because variables and flags may contain secrets."""
+        return hashlib.sha256(_comparable(self.target, self.path, self.value).encode()).hexdigest()[:16]
+
+    @property
+    def name(self) -> str:
+        """The setting as people write it, such as `volumes[audit]`. The component's own container is implied."""
+        keys = [key for key in self.path if key not in ("spec", "template")]
+        if keys[:2] == ["containers", f"[{self.target}]"]:
+            keys = keys[2:] or keys
+        return "".join(key if key.startswith("[") else f".{key}" for key in keys).removeprefix(".")
+
+    def holds_in(self, document: Document) -> bool:
+        """Return whether a manifest, a kubelet configuration or an addon has this setting."""
+        return setting_in(self.target, self.path, document).digest == self.digest
+
+
+def setting_in(target: str, path: SettingPath, document: Document) -> Edit:
+    """Return a setting with its value in a document."""
+    return Edit(target, path, _value_at(_settings(target, document), path))
+
+
+def find_edits(target: str, current: Document, planned: Document, default: Document) -> list[Edit]:
+    """Return the edits that kubeadm would overwrite with `planned`. `default` is what it writes without any options."""
+    now, then, usual = (_settings(target, document) for document in (current, planned, default))
+    edits = [
+        Edit(target, path, value, replacement)
+        for path, value, replacement in _differences(target, (), now, then)
+        if _comparable(target, path, value) != _comparable(target, path, _value_at(usual, path))
+    ]
+    # Behind a wrapper such as `sh -c`, the flags are unknown.
+    return [edit for edit in edits if edit.path == COMMAND] or edits
+
+
+def as_manifest(target: str, pod: Document) -> Manifest:
+    """Return a static pod that is not in a file."""
+    return Manifest(target, json.dumps(pod, default=str))
+
+
+def component_index(target: str, pod: Document) -> int:
+    """Return the position of a static pod's own container among its sidecars."""
+    names = [container.get("name") for container in pod["spec"]["containers"]]
+    return names.index(target) if target in names else 0
+
+
+def _settings(target: str, document: Document) -> Document:
+    """Return the parts of a document that an upgrade replaces. The flags of a static pod become keys."""
+    if target == KUBELET:
+        own = _KUBELET_OWN | ({"resolvConf"} if document.get("resolvConf") == _RESOLVED else set())
+        return {key: value for key, value in document.items() if key not in own}
+    if target not in STATIC:
+        return {"spec": {key: value for key, value in document["spec"].items() if key != "replicas"}}
+    containers = list(document["spec"]["containers"])
+    index = component_index(target, document)
+    container = containers[index] = {**containers[index], "name": target}
+    words = [str(word) for key in ("command", "args") for word in container.pop(key, None) or ()]
+    # The tag is the version, which the upgrade is meant to change.
+    container["image"] = re.sub(r"(:[^:/@]+)?(@.*)?$", "", str(container.get("image")), count=1)
+    flags: dict[str, list[str]] = {}
+    for name, value in parse_flags(words):
+        flags.setdefault(f"--{name}", []).append(value)
+    return {
+        COMMAND[0]: words[0].rpartition("/")[2] if words else "",
+        **flags,
+        "metadata": document.get("metadata"),
+        "spec": {**document["spec"], "containers": containers},
+    }
+
+
+def _differences(target: str, path: SettingPath, now: Any, then: Any) -> Iterator[tuple[SettingPath, Any, Any]]:
+    """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
+    if _is_ignored(target, path, now) or _comparable(target, path, now) == _comparable(target, path, then):
+        return
+    is_new_item = then is None and path[-1].startswith("[")
+    parts, other_parts = _parts(target, now), _parts(target, then)
+    if parts is None or other_parts is None or is_new_item or (now is None and not isinstance(then, list)):
+        yield path, now, then
+        return
+    for key in {**parts, **other_parts}:
+        yield from _differences(target, (*path, key), parts.get(key), other_parts.get(key))
+
+
+def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
+    if not path:
+        return False
+    key = path[-1]
+    if key in _NOT_SETTINGS or _PROXY_VARIABLE.fullmatch(key):
+        return True
+    if target == "etcd" and (_ETCD_OWN.fullmatch(key) or (isinstance(value, dict) and value.get("name") == _ETCD_DATA)):
+        return True
+    # A kubelet setting or a volume that only kubeadm has is gained, not lost. kubeadm mounts the directories with CA
+    # certificates that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
+    is_volume = len(path) > 1 and path[-2] in ("volumes", "volumeMounts")
+    return value is None and (target == KUBELET or is_volume)
+
+
+def item_key(item: Mapping[str, Any]) -> str:
+    """Return what identifies an item of a list: its mount path, its name, or else all that it contains."""
+    contents = ",".join(f"{key}={value}" for key, value in sorted(item.items()))
+    return f"[{item.get('mountPath') or item.get('name') or contents}]"
+
+
+def _parts(target: str, value: Any) -> Mapping[str, Any] | None:
+    """Return the entries of a mapping, or the items of a list by their keys; None for a value without parts."""
+    if value is None or isinstance(value, dict):
+        return value or {}
+    if isinstance(value, list) and target != KUBELET and all(isinstance(item, dict) for item in value):
+        return {item_key(item): item for item in value}
+    return None
+
+
+def _value_at(settings: Document, path: SettingPath) -> Any:
+    value: Any = settings
+    for key in path:
+        value = (_parts("", value) or {}).get(key)
+    return value
+
+
+def _comparable(target: str, path: SettingPath, value: Any) -> str:
+    return json.dumps(_normalized(target, path, value), sort_keys=True, default=str)
+
+
+def _normalized(target: str, path: SettingPath, value: Any) -> Any:
+    """Return one spelling for all values that mean the same; None for those that mean "not set"."""
+    key = path[-1] if path else ""
+    if isinstance(value, dict):
+        entries = {str(name): _normalized(target, (*path, str(name)), item) for name, item in value.items()}
+        return {name: item for name, item in entries.items() if item is not None} or None
+    if isinstance(value, list) and key in _UNORDERED_FLAGS:
+        return sorted(item.strip() for listed in value for item in listed.split(","))
+    if isinstance(value, list) and any(isinstance(item, dict) for item in value):
+        return sorted(_comparable(target, (*path, ""), item) for item in value)
+    return _normalized_scalar(target, path, value)
+
+
+def _normalized_scalar(target: str, path: SettingPath, value: Any) -> Any:
+    is_label = len(path) > 1 and path[-2] in _LABELS
+    if value == [] or (value == "" and not is_label) or (value is False and path[-1] in _FALSE_BY_DEFAULT):
+        return None
+    if target == KUBELET and isinstance(value, str) and (seconds := parse_duration(value)) is not None:
+        return seconds or None  # kubeadm writes `0s` for durations that are not set
+    if path[-3:-1] in (("resources", "limits"), ("resources", "requests")):
+        amount = quantity(str(value))
+        return value if math.isnan(amount) else round(amount, 6)
+    return value
+
+
+# ---- text -----------------------------------------------------------------------------------------------------------
+
+
+def describe(edits: Iterable[Edit]) -> list[str]:
+    """List edits below the names of their targets."""
+    by_target: dict[str, list[str]] = {}
+    for edit in edits:
+        by_target.setdefault(edit.target, []).append(f"  {describe_edit(edit)}")
+    return [line for target, lines in by_target.items() for line in (target, *lines)]
+
+
+def describe_edit(edit: Edit) -> str:
+    """Return a setting with its value. Values that may be secret, or are too long to read, are left out."""
+    if edit.value is None:
+        return f"{edit.name} removed"
+    value, replacement = (_shown(edit, each) for each in (edit.value, edit.replacement))
+    if not value:
+        return edit.name
+    text = f"{edit.name}={value}" if edit.flag else f"{edit.name}: {value}"
+    return f"{text} (kubeadm: {replacement})" if replacement else text
+
+
+def _shown(edit: Edit, value: Any) -> str:
+    if value is None or {"env", "command", "args", "annotations"} & set(edit.path) or _SECRET_FLAG.search(edit.flag):
+        return ""
+    if isinstance(value, list) and not any(isinstance(item, dict | list) for item in value):
+        value = ",".join(map(str, value))
+    if isinstance(value, dict | list):
+        return ""
+    text = (value or '""') if isinstance(value, str) else json.dumps(value, default=str)
+    return without_passwords(text) if len(text) <= _MAX_VALUE_LENGTH and text.isprintable() else ""

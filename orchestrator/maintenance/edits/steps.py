@@ -1,0 +1,165 @@
+"""Steps that carry manual edits through `kubeadm upgrade`: write patches before it, and check the result after it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext, Wait
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.maintenance.edits import archive, patches, queries, survey
+from orchestrator.maintenance.edits.settings import KUBELET, Document, Edit, setting_in
+from orchestrator.maintenance.packages.steps import host_facts, target_version
+from orchestrator.output.text import count
+from orchestrator.shell import invocation, script
+from orchestrator.text import names
+
+SAVE_PATCHES = script(__file__, "save_patches.sh")
+
+
+class KeptEdit(msgspec.Struct, frozen=True):
+    """An edit as a plan stores it. Its value may be a secret, so it stays on the host."""
+
+    target: str
+    path: tuple[str, ...]
+    digest: str
+
+    @classmethod
+    def of(cls, edit: Edit) -> KeptEdit:
+        return cls(edit.target, edit.path, edit.digest)
+
+    def __str__(self) -> str:
+        return f"{self.target} {Edit(self.target, self.path, None).name}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Patches:
+    """The patches that a node needs."""
+
+    files: Mapping[str, str]
+    saved: bool = False  # the node has exactly these
+    changed: Sequence[str] = ()  # edits that no longer have the value that the plan showed
+    dropped: Sequence[str] = ()  # edits that kubeadm would drop in spite of the patches
+
+
+class WritePatches(Converge):
+    """Write the patches for the next `kubeadm upgrade`: the user's own, and those that repeat manual edits.
+
+    They depend on what the new kubeadm writes, so this step follows its installation.
+    """
+
+    name = "kubeadm.patches"
+    label = "write kubeadm patches"
+
+    class Params(StepParams, frozen=True):
+        """What the patches have to contain."""
+
+        version: str
+        kubeadm: str  # the ID of the step that installs kubeadm
+        edits: tuple[KeptEdit, ...] = ()
+        directory: str = ""  # of the user's own patches
+        etcd_flags: tuple[str, ...] = ()  # flags that etcd gets in addition, such as `--name=value`
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        kubeadm: str = ""  # the installed version
+        saved: bool = False
+        changed: list[str] = []
+        dropped: list[str] = []
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        installed = host_facts(reader, step.node).kubeadm
+        if installed != target_version(step):
+            return self.Facts(kubeadm=str(installed or ""))
+        found = _needed_patches(reader, step)
+        return self.Facts(kubeadm=str(installed), saved=found.saved, changed=[*found.changed], dropped=[*found.dropped])
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Blocked before kubeadm changes anything, if it would not keep an edit."""
+        version, edits = str(target_version(step)), step.params.edits
+        work = f"keep {count(len(edits), 'manual edit')}" if edits else f"set etcd's {names(step.params.etcd_flags)}"
+        if facts.kubeadm != version:
+            why = f"{step.node}: cannot write patches for {version}: kubeadm is {facts.kubeadm or 'not installed'}"
+            return Blocked(why, f"resume the run to install kubeadm {version}", until=step.params.kubeadm, then=work)
+        again = suggest.orchestrator("upgrade plan --keep-edits --to", version.removeprefix("v"))
+        if facts.changed:
+            return Blocked(
+                f"{step.node}: these settings have changed since the upgrade was planned: {names(facts.changed)}",
+                f"change them back and resume, or plan the rest of the upgrade again: {again}",
+            )
+        if facts.dropped:
+            return Blocked(
+                f"{step.node}: kubeadm {version} would not keep {names(facts.dropped)}",
+                f"remove these edits, then plan the rest of the upgrade again: {again}",
+            )
+        return Done(f"the patches are in {patches.DIRECTORY}") if facts.saved else Needed(work)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        packed = archive.pack(_needed_patches(writer, step).files)
+        run.guard()
+        argv = invocation(SAVE_PATCHES, directory=patches.DIRECTORY)
+        run_command(writer, step.node, argv, timeout_s=30.0, stdin=packed, remedy=f"check the disk of {step.node}")
+
+
+def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _Patches:
+    params = step.params
+    files = queries.read_files(reader, step.node, params.directory)
+    documents = survey.read_documents(reader, step.node, files, (edit.target for edit in params.edits))
+    if changed := list(_missing(params.edits, documents)):
+        return _Patches({}, changed=changed)
+    edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
+    edits += [Edit("etcd", (name,), [value]) for name, _, value in (flag.partition("=") for flag in params.etcd_flags)]
+    dropped: list[Edit] = []
+    if all(edit.target == KUBELET for edit in edits):
+        needed = patches.patch_files(edits, {}, files.patches)
+    else:
+        kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), files)
+        planned = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files.patches)
+        needed = patches.patch_files(edits, planned, files.patches)
+        _, dropped = survey.lost_despite(kubeadm, edits, needed)
+    return _Patches(needed, needed == files.saved, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
+
+
+def _missing(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:
+    for edit in edits:
+        document = documents.get(edit.target)
+        if document is None or setting_in(edit.target, edit.path, document).digest != edit.digest:
+            yield str(edit)
+
+
+class VerifyEdits(Wait):
+    """Check that what kubeadm has written still has the edits. Health checks then wait until the pods match it."""
+
+    name = "kubeadm.edits"
+    label = "verify manual edits"
+    doing = "verifying the manual edits on"
+
+    class Params(StepParams, frozen=True):
+        """The edits of the node, and of the addons."""
+
+        edits: tuple[KeptEdit, ...]
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        missing: list[str] = []
+        unread: list[str] = []  # targets that could not be read
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        targets = {edit.target for edit in step.params.edits}
+        documents = survey.read_documents(reader, step.node, queries.read_files(reader, step.node), targets)
+        readable = [edit for edit in step.params.edits if edit.target in documents]
+        return self.Facts(missing=list(_missing(readable, documents)), unread=sorted(targets - documents.keys()))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        edits = count(len(step.params.edits), "manual edit")
+        if not previous:  # kubeadm has not run yet
+            return Needed(f"verify {edits}")
+        if facts.missing:
+            return Blocked(
+                f"{step.node}: kubeadm did not keep these edits: {names(facts.missing)}",
+                f"their values are in {patches.DIRECTORY} on {step.node}; repeat the edits, then resume",
+            )
+        return Needed(f"cannot read {names(facts.unread)}") if facts.unread else Done(f"kubeadm kept {edits}")

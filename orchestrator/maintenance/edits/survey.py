@@ -1,0 +1,148 @@
+"""Find the manual edits of a node or of the addons, and check that patches can repeat them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.edits import patches, queries
+from orchestrator.maintenance.edits.older_manifests import in_style_of
+from orchestrator.maintenance.edits.patches import PatchFiles
+from orchestrator.maintenance.edits.queries import Kubeadm, NodeFiles
+from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document, Edit, find_edits
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """How the files of a node, or the addons, differ from what kubeadm would write."""
+
+    edits: tuple[Edit, ...] = ()  # all that kubeadm would overwrite
+    unkeepable: tuple[Edit, ...] = ()  # those among them that no patch can repeat
+    current: Mapping[str, Document] = field(default_factory=dict)  # by target
+    planned: Mapping[str, Document] = field(default_factory=dict)  # what kubeadm would write
+    with_edits: Mapping[str, Document] = field(default_factory=dict)  # what it would write with patches for the edits
+    problem: str = ""  # why the comparison is incomplete
+    remedy: str = ""
+
+    @property
+    def keepable(self) -> tuple[Edit, ...]:
+        """The edits that patches can repeat."""
+        return tuple(edit for edit in self.edits if edit not in self.unkeepable)
+
+    def __or__(self, other: Comparison) -> Comparison:
+        """Combine the comparisons of different targets."""
+        return Comparison(
+            (*self.edits, *other.edits),
+            (*self.unkeepable, *other.unkeepable),
+            {**self.current, **other.current},
+            {**self.planned, **other.planned},
+            {**self.with_edits, **other.with_edits},
+            self.problem or other.problem,
+            self.remedy or other.remedy,
+        )
+
+
+def kubeadm_of(reader: ClusterReader, node: str, version: str, files: NodeFiles) -> Kubeadm:
+    """Return the kubeadm of a control plane node. `version` is that of the installed binary."""
+    if "kube-apiserver" not in files.manifests:
+        raise FactUnreadable(f"{node} has no kube-apiserver.yaml", remedy="move it back to /etc/kubernetes/manifests")
+    return Kubeadm(reader, node, version, reader.kubeadm_configuration(), files.manifests["kube-apiserver"])
+
+
+def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> Comparison:
+    """Compare a node's static pods. They may be older than its kubeadm, as during a trial."""
+    current = {target: document for target, document in files.documents.items() if target != KUBELET}
+    if invalid := sorted(files.manifests.keys() - current.keys()):
+        return Comparison(problem=f"{invalid[0]}.yaml is not a valid pod")
+    planned, default = _render_both(kubeadm, current, files.patches)
+    edits = [
+        edit
+        for target, pod in current.items()
+        for edit in find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
+    ]
+    return _with_patches_tried(kubeadm, Comparison(tuple(edits), current=current, planned=planned), files.patches)
+
+
+def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> Comparison:
+    """Compare a kubelet's configuration with the ConfigMap, from which kubeadm writes it."""
+    # Source: kubeadm 1.34, `WriteKubeletConfigFiles`.
+    default = load_configuration(cluster_configuration)
+    if files.kubelet is None or not default:
+        return Comparison()
+    try:
+        planned = patches.patched_kubelet(default, files.patches)
+    except ValueError as err:
+        return Comparison(problem=str(err))
+    edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))
+    with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, {}, {}))
+    return Comparison(edits, (), {KUBELET: files.kubelet}, {KUBELET: planned}, {KUBELET: with_edits})
+
+
+def compare_addons(
+    kubeadm: Kubeadm, current: Mapping[str, Document], own: PatchFiles
+) -> tuple[Comparison, dict[str, str]]:
+    """Compare addons. Also return why the API server would reject kubeadm's, by name."""
+    planned, default = _render_both(kubeadm, current, own)
+    edits, rejected = [], {}
+    for name, addon in current.items():
+        stored, error = queries.dry_run(kubeadm.reader, kubeadm.node, planned[name], "replace")
+        if stored is None:
+            rejected[name] = error
+            continue
+        usual = None
+        if default[name] != planned[name]:
+            usual, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
+        found = find_edits(name, addon, stored, usual or stored)
+        # The addon of another version also differs wherever kubeadm has changed, which shows in the field's manager.
+        is_same_version = not any(edit.name == "image" for edit in found)
+        edits += [edit for edit in found if is_same_version or _is_set_by_hand(edit, addon)]
+    return _with_patches_tried(kubeadm, Comparison(tuple(edits), current=current, planned=planned), own), rejected
+
+
+def lost_despite(kubeadm: Kubeadm, edits: Sequence[Edit], files: PatchFiles) -> tuple[dict[str, Document], list[Edit]]:
+    """Have kubeadm apply patches. Return its documents, and the edits that they lack. It knows best what it drops."""
+    rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
+    return rendered, [edit for edit in edits if edit.target != KUBELET and not edit.holds_in(rendered[edit.target])]
+
+
+def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: Iterable[str]) -> dict[str, Document]:
+    """Return a node's documents, and the addons if they are among the targets."""
+    addons = queries.read_addons(reader, node) if set(targets) & set(ADDONS) else {}
+    return files.documents | {name: addon for name, addon in addons.items() if addon}
+
+
+def _render_both(
+    kubeadm: Kubeadm, targets: Iterable[str], own: PatchFiles
+) -> tuple[dict[str, Document], dict[str, Document]]:
+    """Return what kubeadm would write with the user's configuration and patches, and without them."""
+    planned = kubeadm.render(targets, own)
+    return planned, kubeadm.render(targets, {}, extras=False) if own or kubeadm.has_extras(targets) else planned
+
+
+def _with_patches_tried(kubeadm: Kubeadm, found: Comparison, own: PatchFiles) -> Comparison:
+    try:
+        rendered, lost = lost_despite(kubeadm, found.edits, patches.patch_files(found.edits, found.planned, own))
+    except FactUnreadable:  # an edit has a type that kubeadm rejects, so the kubelet has rejected it too
+        rendered, lost = {}, list(found.edits)
+    return replace(found, unkeepable=tuple(lost), with_edits={**found.planned, **rendered})
+
+
+def _is_set_by_hand(edit: Edit, addon: Document) -> bool:
+    # Source: Kubernetes' documentation, "Server-Side Apply": `f:NAME` is a field, `k:{…}` an item of a list, and a
+    # field without children is owned as a whole.
+    def owns(fields: Mapping[str, Any], path: Sequence[str]) -> bool:
+        if not path or not fields:
+            return True
+        if not path[0].startswith("["):
+            return f"f:{path[0]}" in fields and owns(fields[f"f:{path[0]}"], path[1:])
+        # Mounts and ports have other keys than their names.
+        named = [key for key in fields if key.startswith('k:{"name":')]
+        items = [key for key in named if key == f'k:{{"name":"{path[0][1:-1]}"}}'] if named else list(fields)
+        return any(key.startswith("k:") and owns(fields[key], path[1:]) for key in items)
+
+    entries = (entry for entry in addon["metadata"].get("managedFields") or () if entry.get("manager") != "kubeadm")
+    return any(owns(entry["fieldsV1"], edit.path) for entry in entries if entry.get("fieldsV1"))

@@ -1,0 +1,156 @@
+"""Upgrades of a simulated cluster that was edited by hand."""
+
+import re
+
+import pytest
+
+from orchestrator.commands.upgrade.trial.record import PATH as TRIAL_OPTIONS
+from orchestrator.engine import runs
+from orchestrator.maintenance.edits.patches import DIRECTORY
+from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.site_edits import SERVER_FLAGS, edit_addon, edit_by_hand, has_edits
+
+pytestmark = pytest.mark.slow
+APPLY, REFUSED = "upgrade apply --to 1.37 --yes", 20
+MAX_PODS = "/etc/patches/kubeletconfiguration.yaml"
+
+
+@pytest.fixture
+def site():
+    made = kubeadm_cluster(planes=1, workers=1)
+    edit_by_hand(made)
+    return made
+
+
+@pytest.fixture
+def run(site, tmp_path, monkeypatch):
+    return Simulation(site, tmp_path / "home", monkeypatch)
+
+
+def printed_after(label, text):
+    return re.search(rf"{label}\s+(?:hint: )?orchestrator (.*)", text)[1]
+
+
+def test_refusal_lists_the_edits_and_its_first_command_keeps_them(site, run, screen):
+    plan = run("upgrade plan", code=REFUSED)
+    refused = run(APPLY, code=REFUSED)
+    kept = run("upgrade plan --keep-edits")
+
+    done = run(printed_after("upgrade with this command:", refused.err))
+
+    assert f"{plan.out}\n{kept.out}" == screen
+    assert has_edits(site)
+    assert f"--patches {DIRECTORY}" in done.out
+
+
+def test_no_accept_drops_encryption(site, run):
+    refused = run(f"{APPLY} --accept EditedManifests,EditedAddons,DataSettings,ManifestsNotCompared", code=REFUSED)
+
+    assert "DataSettings" in refused.err
+    assert site.changes == []
+
+
+def test_other_edits_can_be_dropped_on_purpose(site, run):
+    site.machines["cp-1"].edits.flags["kube-apiserver"] = SERVER_FLAGS[1:]
+
+    run(f"{APPLY} --accept EditedManifests,EditedAddons")
+
+    assert site.machines["cp-1"].edits.flags["kube-apiserver"] == ()
+
+
+def test_another_machine_finishes_a_trial_with_its_options(site, run, tmp_path, monkeypatch):
+    for machine in site.machines.values():
+        machine.files[MAX_PODS] = b"podsPerCore: 20\n"
+    run("upgrade apply --trial --keep-edits --patches /etc/patches/ --no-certificate-renewal --yes")
+    edit_addon(site, "coredns", during="trial")
+
+    done = Simulation(site, tmp_path / "other", monkeypatch)("upgrade finish --yes")
+
+    assert "--patches /etc/patches --keep-edits --no-certificate-renewal" in " ".join(done.err.split())
+    assert site.machines["node-1"].edits.kubelet == {"maxPods": 200, "podsPerCore": 20}
+    assert {"role", "during"} <= site.edited_addons["coredns"]["spec"]["template"]["spec"]["nodeSelector"].keys()
+    assert TRIAL_OPTIONS not in site.machines["cp-1"].files
+
+
+def test_typed_option_overrides_the_trials(site, run):
+    run("upgrade apply --trial --keep-edits --no-certificate-renewal --yes")
+
+    preview = run("upgrade finish --certificate-renewal --dry-run", code=3)
+
+    assert "Using the trial's options: --keep-edits\n" in preview.err
+
+
+def test_trial_of_an_earlier_release_is_not_finished_without_its_edits(site, run):
+    run("upgrade apply --trial --keep-edits --yes")
+    del site.machines["cp-1"].files[TRIAL_OPTIONS]
+
+    refused = run("upgrade finish --yes", code=REFUSED)
+    run(printed_after("upgrade with this command:", refused.err))
+
+    assert "EditedAddons" in refused.err
+    assert has_edits(site)
+
+
+def test_saved_patches_work_for_the_next_upgrade(site, run):
+    run(f"{APPLY} --keep-edits")
+
+    run(f"upgrade apply --to 1.38 --patches {DIRECTORY} --yes")
+
+    assert has_edits(site)
+
+
+def test_lost_edit_stops_the_run_before_the_drain(site, run):
+    plane = site.machines["cp-1"]
+    plane.edits.ignores_patches = True
+
+    stopped = run(f"{APPLY} --keep-edits", code=REFUSED)
+    cordons = [name for name, owner in site.cordons().items() if owner]
+    edit_by_hand(site)
+    run("resume last")
+
+    assert ("--encryption-provider-config" in stopped.err, cordons) == (True, [])
+    assert has_edits(site)
+
+
+def test_edit_that_changes_after_the_confirmation_stops_the_run_before_kubeadm(site, run):
+    run(f"{APPLY} --keep-edits --pause-after control-planes", code=4)
+    site.machines["node-1"].edits.kubelet = {"maxPods": 300}
+
+    stopped = run("resume last", code=REFUSED)
+    run(printed_after("upgrade again:", stopped.err))
+    run(f"{APPLY} --keep-edits")
+
+    assert site.machines["node-1"].edits.kubelet == {"maxPods": 300}
+
+
+def test_missing_directory_of_patches_is_found_before_any_change(site, run):
+    site.machines["cp-1"].files[MAX_PODS] = b"maxPods: 200\n"
+
+    refused = run(f"{APPLY} --keep-edits --patches /etc/patches", code=REFUSED)
+
+    assert "node-1 has no directory /etc/patches" in " ".join(refused.err.split())
+
+
+def test_addon_that_kubeadm_leaves_alone_is_not_compared(site, run):
+    site.stored += "dns: {disabled: true}\n"
+
+    assert "EditedAddons" not in run("upgrade plan", code=REFUSED).out
+
+
+def test_values_of_edits_stay_off_this_machine(site, run):
+    site.machines["cp-1"].edits.flags["kube-scheduler"] = ("--some-token=hunter2",)
+
+    done = run(f"{APPLY} --keep-edits -v")
+
+    stored = [path for path in runs.directory(runs.resolve("last")).rglob("*") if path.is_file()]
+    assert [path.name for path in stored if b"hunter2" in path.read_bytes()] == []
+    assert "hunter2" not in done.out + done.err + " ".join(site.arguments)
+    assert site.machines["cp-1"].edits.flags["kube-scheduler"] == ("--some-token=hunter2",)
+
+
+def test_upgraded_member_of_several_never_starts_a_new_cluster(tmp_path, monkeypatch):
+    site = kubeadm_cluster(planes=3, workers=0)
+
+    Simulation(site, tmp_path / "home", monkeypatch)(APPLY)
+
+    assert {machine.edits.flags["etcd"] for machine in site.planes()} == {("--initial-cluster-state=existing",)}

@@ -1,0 +1,54 @@
+"""Upgrades and rollbacks of control plane nodes that hold the API's virtual IP."""
+
+import pytest
+
+from orchestrator.maintenance.api_address.facts import KEEPALIVED
+from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.site_address import VIRTUAL_IP, holders, use_virtual_ip
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def site():
+    return kubeadm_cluster(planes=3, workers=0)
+
+
+@pytest.fixture
+def run(site, tmp_path, monkeypatch):
+    return Simulation(site, tmp_path / "home", monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("lines", "own_api_server"),
+    [
+        (["upgrade apply"], False),
+        (["upgrade apply"], True),
+        (["upgrade apply --trial", "upgrade rollback"], True),
+    ],
+)
+def test_no_api_server_stops_while_its_node_holds_the_address(site, run, lines, own_api_server):
+    use_virtual_ip(site, KEEPALIVED)
+    stopped_as_holder = []
+    for machine in site.planes():
+        machine.asks_itself = own_api_server
+
+    def look():
+        stopped_as_holder.extend(name for name in holders(site) if not site.machines[name].up("kube-apiserver"))
+        site.after(1.0, look)
+
+    look()
+    for line in lines:
+        run(f"{line} --yes")
+
+    assert stopped_as_holder == []
+    assert site.machines["cp-1"].virtual_ip.released_while_serving
+    assert all(machine.virtual_ip.runs for machine in site.planes())
+
+
+def test_address_that_only_one_node_can_hold_is_announced_as_downtime(site, run):
+    use_virtual_ip(site, KEEPALIVED, "cp-1")
+
+    plan = run("upgrade plan")
+
+    assert f"for clients of {VIRTUAL_IP} while the API server on cp-1 restarts" in " ".join(plan.out.split())

@@ -1,0 +1,121 @@
+"""Preflight checks of manual edits."""
+
+from dataclasses import replace
+
+import pytest
+import yaml
+
+from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.edits.settings import KUBELET, Edit
+from orchestrator.maintenance.edits.survey import Comparison
+from orchestrator.maintenance.findings import Severity, findings_text
+from tests.fakes.situations import CONFIG, CONFIGURATION, found, only, plane, situation, worker
+from tests.fakes.static_pods import static_pod
+
+SERVER = "kube-apiserver"
+KEYS = "--encryption-provider-config=/etc/enc/keys.yaml"
+AUDIT = Edit(SERVER, ("--audit-log-path",), ["/var/log/audit"])
+
+
+def test_edit_is_listed_once_for_all_nodes_that_share_it():
+    own = Edit("etcd", ("--quota-backend-bytes",), ["1"])
+    nodes = {"cp1": Comparison((AUDIT, own)), "cp2": Comparison((AUDIT,))}
+
+    text = findings_text(found(situation(plane(), plane("cp2"), edits=ClusterEdits(nodes)), "EditedManifests"), ())
+
+    assert (text.count("--audit-log-path"), text.count("--quota-backend-bytes")) == (1, 1)
+    assert ("(cp1, cp2)" in text, "(cp1)" in text) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("edit", "hint"),
+    [
+        (Edit("coredns", ("spec", "template", "spec", "containers", "[coredns]", "image"), "mine"), "imageRepository"),
+        (Edit("kube-proxy", ("spec", "minReadySeconds"), 5), "1.37"),
+        (Edit("coredns", ("spec", "typo"), 5), "spelling"),
+    ],
+)
+def test_edit_that_no_patch_can_keep_blocks_the_upgrade_even_with_keep_edits(edit, hint):
+    made = situation(edits=ClusterEdits(addons=Comparison((edit,), (edit,))), keeps_edits=True)
+
+    assert hint in only(made, "EditedAddons").remedy
+
+
+def test_kubelets_cannot_keep_their_settings_without_the_clusters():
+    made = situation(edits=ClusterEdits(kubelets_compared=False))
+
+    assert found(made) == []
+    assert only(replace(made, keeps_edits=True), "ManifestsNotCompared").severity is Severity.ERROR
+
+
+def test_kept_settings_that_the_new_version_rejects_are_reported_with_their_file():
+    flag = Edit("etcd", ("--experimental-compact-hash-check-enabled",), ["true"])
+    gate = {KUBELET: {"featureGates": {"SidecarContainers": True}}}
+    nodes = {"cp1": Comparison((flag,)), "w1": Comparison(planned={KUBELET: {}}, with_edits=gate)}
+    made = situation(edits=ClusterEdits(nodes), to=(parse("v1.37.2"),))
+
+    kept = replace(made, keeps_edits=True)
+
+    assert found(made, "RemovedFlags", "RemovedFeatureGates") == []
+    assert "etcd.yaml on cp1" in only(kept, "RemovedFlags").remedy
+    assert f"{CONFIG} on w1" in only(kept, "RemovedFeatureGates").remedy
+
+
+def server(*flags, mounts=(), sidecars=()):
+    pod = yaml.safe_load(static_pod(SERVER, *flags, image=f"{SERVER}:v1.36.3", mounts=mounts))
+    pod["spec"]["containers"] += [{"name": name} for name in sidecars]
+    return pod
+
+
+def data_settings(now, then, *, stacked=True, **changes):
+    host = plane()
+    manifests = {name: each for name, each in host.manifests.items() if stacked or name != "etcd"}
+    host = replace(host, manifests=manifests | {SERVER: Manifest(SERVER, yaml.safe_dump(now))})
+    comparison = Comparison(planned={SERVER: then} if then else {})
+    findings = found(situation(host, worker(), edits=ClusterEdits({"cp1": comparison}), **changes), "DataSettings")
+    assert all(finding.severity is Severity.FORBIDDEN for finding in findings)
+    return [line for finding in findings for line in finding.detail.splitlines()]
+
+
+ENCRYPTED = server(KEYS, mounts=("/etc/enc",))
+
+
+@pytest.mark.parametrize(
+    ("now", "then", "lost"),
+    [
+        (ENCRYPTED, ENCRYPTED, []),
+        (server(), ENCRYPTED, []),
+        (ENCRYPTED, server(mounts=("/etc/enc",)), [KEYS]),
+        (ENCRYPTED, server(KEYS), ["the volume with /etc/enc/keys.yaml"]),
+        (server("--etcd-prefix=/mine"), server(), ["--etcd-prefix=/mine"]),
+        (server(), server("--etcd-prefix=/mine"), ["no --etcd-prefix"]),
+        (server(KEYS, "--audit-log-path=/log/a", mounts=("/etc/enc", "/log")), ENCRYPTED, []),
+        (server(mounts=("/run/kms",), sidecars=("kms",)), server(), []),
+        (
+            server(KEYS, mounts=("/etc/enc", "/run/kms"), sidecars=("kms",)),
+            ENCRYPTED,
+            [
+                "the container kms, which may be a KMS plugin",
+                "the volume at /run/kms, which may contain a KMS plugin's socket",
+            ],
+        ),
+    ],
+)
+def test_settings_that_the_stored_data_depends_on_cannot_be_dropped(now, then, lost):
+    assert data_settings(now, then) == lost
+
+
+def test_other_etcd_servers_only_matter_without_a_member_on_the_node():
+    now, then = server("--etcd-servers=https://a,https://b"), server("--etcd-servers=https://127.0.0.1")
+
+    assert data_settings(now, then) == []
+    assert data_settings(now, then, stacked=False) == ["--etcd-servers=https://a,https://b"]
+
+
+def test_encryption_has_to_be_in_the_configuration_if_kubeadm_cannot_be_asked():
+    configured = f"{CONFIGURATION}apiServer: {{extraArgs: [{{name: encryption-provider-config, value: x}}]}}\n"
+
+    assert data_settings(ENCRYPTED, None) == ["--encryption-provider-config"]
+    assert data_settings(ENCRYPTED, None, configuration=configured) == []

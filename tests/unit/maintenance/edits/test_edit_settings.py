@@ -1,0 +1,133 @@
+"""Finding manual edits, and the patches that repeat them. tests/contract has the same against the real kubeadm."""
+
+import copy
+
+import pytest
+import yaml
+from hypothesis import given
+from hypothesis import strategies as st
+
+from orchestrator.maintenance.edits import patches
+from orchestrator.maintenance.edits.settings import KUBELET, Edit, describe_edit, find_edits
+
+SERVER = "kube-apiserver"
+FLAGS = ["--a=1", "--b=2", "--feature-gates=A=true,B=false"]
+
+
+def pod(*flags, **container):
+    main = {"name": SERVER, "image": "registry.example:5000/api:v1", "command": [SERVER, *(flags or FLAGS)]}
+    return {"metadata": {"name": SERVER}, "spec": {"containers": [main | container]}}
+
+
+def edits(current, planned=None, target=SERVER):
+    planned = planned or pod()
+    return [describe_edit(edit) for edit in find_edits(target, current, planned, planned)]
+
+
+@pytest.mark.parametrize(
+    "spelled",
+    [
+        pod("--b", "2", "--feature-gates=B=false,A=true", "--a=1"),
+        pod(command=[f"/usr/local/bin/{SERVER}"], args=FLAGS),
+        pod(image="registry.example:5000/api:v2@sha256:00"),
+        pod(resources={}, env=[], stdin=False, workingDir=""),
+        pod(*FLAGS, "--emulated-version=1.36", env=[{"name": "ORCHESTRATOR_TRIAL_SINCE", "value": "x"}]),
+        pod(env=[{"name": "HTTPS_PROXY", "value": "http://proxy"}]),
+    ],
+)
+def test_other_spelling_of_the_same_settings_is_not_an_edit(spelled):
+    assert edits(spelled) == []
+
+
+def test_values_that_may_be_secret_are_not_shown():
+    flags = ("--oidc-client-secret=hunter2", "--url=https://me:hunter2@example.org")
+    current = pod(*FLAGS, *flags, env=[{"name": "KEY", "value": "hunter2"}])
+    planned = pod(env=[{"name": "KEY", "value": "old"}])
+
+    assert edits(current, planned) == ["--oidc-client-secret", "--url=https://me:***@example.org", "env[KEY].value"]
+
+
+def test_component_behind_a_wrapper_is_one_edit_that_no_patch_repeats():
+    found = find_edits(SERVER, pod(command=["sh", "-c", f"{SERVER} --a=1"]), pod(), pod())
+
+    assert [edit.name for edit in found] == ["command"]
+    assert patches.patch_files(found, {SERVER: pod()}, {}) == {}
+
+
+def test_etcd_never_keeps_the_flags_of_a_recovery():
+    flags = ("--force-new-cluster", "--name=x", "--initial-cluster-token=t", "--data-dir=/restored", "--wal-dir=/wal")
+    current = pod(*FLAGS, *flags, volumeMounts=[{"name": "etcd-data", "mountPath": "/restored"}])
+
+    assert edits(current, target="etcd") == ["--wal-dir=/wal"]
+
+
+def test_kubelet_loses_only_what_it_has_and_the_cluster_lacks():
+    cluster = {
+        "maxPods": 110,
+        "imageMinimumGCAge": "5m0s",
+        "syncFrequency": "0s",
+        "new": 1,
+        "featureGates": {"A": True},
+    }
+    node = {
+        "maxPods": 200,
+        "imageMinimumGCAge": "5m",
+        "featureGates": {"A": True, "B": False},
+        "resolvConf": "/run/systemd/resolve/resolv.conf",
+        "containerRuntimeEndpoint": "unix:///run/crio.sock",
+    }
+
+    found = find_edits(KUBELET, node, cluster, cluster)
+
+    assert [describe_edit(edit) for edit in found] == ["maxPods: 200 (kubeadm: 110)", "featureGates.B: false"]
+    after = patches.patched_kubelet(cluster, patches.patch_files(found, {}, {}))
+    assert after == cluster | {"maxPods": 200, "featureGates": {"A": True, "B": False}}
+
+
+def test_kubelet_patches_apply_in_alphabetical_order_whatever_their_type():
+    files = {
+        "kubeletconfiguration1+json.json": '[{"op": "replace", "path": "/maxPods", "value": 3}]',
+        "kubeletconfiguration0.yaml": "maxPods: 1\nold: null\n---\nmaxPods: 2\nmap: {$patch: replace, b: 2}\n",
+        "kubeletconfiguration.yaml.bak": "maxPods: 9",
+        "etcd.yaml": "spec: {}",
+    }
+
+    assert patches.patched_kubelet({"old": 1, "map": {"a": 1}}, files) == {"maxPods": 3, "map": {"b": 2}}
+
+
+@pytest.mark.parametrize("text", ["[{op: test, path: /a, value: hunter2}]", "[{op: copy, path: /a}]", "hunter2: ["])
+def test_kubelet_patch_that_fails_is_named_without_its_contents(text):
+    with pytest.raises(ValueError, match=r"^cannot apply the patch kubeletconfiguration\+json.yaml$"):
+        patches.patched_kubelet({"a": 1}, {"kubeletconfiguration+json.yaml": text})
+
+
+def test_users_file_of_the_same_name_applies_first():
+    name = "kubeletconfiguration~edits+merge.yaml"
+
+    files = patches.patch_files([Edit(KUBELET, ("maxPods",), 200)], {}, {name: "maxPods: 1\npodsPerCore: 2"})
+
+    assert patches.patched_kubelet({}, files) == {"maxPods": 200, "podsPerCore": 2}
+
+
+KEYS = st.sampled_from(["a", "b", "c/d", "e~f"])
+FLAG_LISTS = st.lists(st.builds("--{}={}".format, st.sampled_from("abcd"), st.integers(0, 2)), min_size=1, max_size=5)
+ITEMS = st.lists(st.fixed_dictionaries({"name": KEYS, "value": KEYS}), max_size=3, unique_by=lambda item: item["name"])
+PODS = st.builds(
+    lambda flags, env, labels: pod(*flags, env=env) | {"metadata": {"name": SERVER, "labels": labels}},
+    FLAG_LISTS,
+    ITEMS,
+    st.dictionaries(KEYS, st.sampled_from(["", "x", "yes"])),
+)
+
+
+@given(current=PODS, old=PODS, new=PODS)
+def test_patch_gives_any_new_manifest_every_edit(current, old, new):
+    # A changed field of an item cannot be kept if the new version has no such item. The upgrade refuses then.
+    found = [edit for edit in find_edits(SERVER, current, old, old) if edit.path[-1] != "value"]
+    untouched = copy.deepcopy(new)
+
+    [*text] = patches.patch_files(found, {SERVER: new}, {}).values()
+    patched = patches.apply_json_patch(new, yaml.safe_load(text[0]) if text else [])
+
+    assert [edit for edit in found if not edit.holds_in(patched)] == []
+    assert new == untouched
