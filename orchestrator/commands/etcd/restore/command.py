@@ -149,7 +149,7 @@ def prepare(
         source = _healthiest(hosts)
         restored = StageData.Params(
             plan=name,
-            cluster_name=_cluster_name(reader, record, configuration, api_answers=api_answers),
+            cluster_name=_cluster_name(app, record, configuration, api_answers=api_answers),
             file=file,
             cluster=planner.initial_cluster(planes),
             token=f"restored-{secrets.token_hex(8)}",
@@ -246,14 +246,16 @@ def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[st
     return tuple(arguments)
 
 
-def _cluster_name(reader: ClusterReader, record: Record | None, in_snapshot: str, *, api_answers: bool) -> str:
-    """Return the name that the operator types to confirm: the cluster's own, or else the snapshot's.
+def _cluster_name(app: Connection, record: Record | None, in_snapshot: str, *, api_answers: bool) -> str:
+    """Return the name that the operator types to confirm: the kubeconfig context, as in other commands.
 
-    `in_snapshot` is the snapshot's ClusterConfiguration.
+    Without one, it is kubeadm's name of the cluster, or else of the snapshot, whose configuration is `in_snapshot`.
     """
+    if app.session.choice and app.session.choice.context:
+        return app.session.choice.context
     if api_answers:
         with contextlib.suppress(ApiError):
-            if configuration := reader.kubeadm_configuration():
+            if configuration := app.reader.kubeadm_configuration():
                 return cluster_name(configuration)
     if record:
         return record.cluster

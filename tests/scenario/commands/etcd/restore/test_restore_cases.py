@@ -66,7 +66,7 @@ class Desk:
             settings=ConnectionSettings(dry_run=DryRun.CLIENT), read_only=self.reader, reader=self.reader,
             machines=self.reader.machines, use_offline_session=lambda _: None,
             clock=self.site.clock, check_not_locked=self.check_not_locked,
-            session=SimpleNamespace(server="", ca_sha256=""),
+            session=SimpleNamespace(server="", ca_sha256="", choice=None),
         )  # fmt: skip
         self.store()
 
@@ -177,7 +177,7 @@ def test_revision_of_an_etcd_that_lost_its_data_is_not_trusted(desk):
 
 
 def test_second_restore_without_etcd_ends_above_the_first(desk):
-    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="")
+    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="", choice=None)
     desk.stop()
     first = desk.prepare()
     meta = {"server": desk.app.session.server, runs.HOSTS: {"cp-1": ("198.18.0.11", "")}}
@@ -285,6 +285,12 @@ def test_name_to_type_is_that_of_the_running_cluster(desk, recorded):
     desk.reader.named = "here"
 
     assert staged(desk.prepare()).cluster_name == "here"
+
+
+def test_name_to_type_is_the_context_as_in_other_commands(desk):
+    desk.app.session.choice = SimpleNamespace(context="kind-prod")
+
+    assert staged(desk.prepare()).cluster_name == "kind-prod"
 
 
 def test_name_to_type_comes_from_the_record_while_the_api_is_down(desk):
@@ -470,12 +476,12 @@ def test_file_without_a_record_needs_the_api_or_a_saved_node_list(desk):
 
 
 def save_node_list(desk, *names):
-    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="")
+    desk.app.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="", choice=None)
     save_nodes(desk.app.session, [node_at(name, name, control_plane=True) for name in names])
 
 
 def test_snapshot_does_not_choose_the_hosts_of_another_cluster_while_the_api_is_down(desk):
-    desk.app.session = SimpleNamespace(server="https://198.18.9.1:6443", ca_sha256="the CA of staging")
+    desk.app.session = SimpleNamespace(server="https://198.18.9.1:6443", ca_sha256="the CA of staging", choice=None)
     desk.api_down()
 
     assert desk.refuses().with_flags == ("--accept OtherCluster",)
@@ -483,7 +489,7 @@ def test_snapshot_does_not_choose_the_hosts_of_another_cluster_while_the_api_is_
 
 
 def test_saved_hosts_are_restored_although_the_kubeconfig_has_the_ca_of_a_proxy(desk):
-    desk.app.session = SimpleNamespace(server="https://198.18.9.1:443", ca_sha256="the CA of a proxy")
+    desk.app.session = SimpleNamespace(server="https://198.18.9.1:443", ca_sha256="the CA of a proxy", choice=None)
     save_nodes(desk.app.session, [node_at(f"cp-{n}", f"198.18.0.{10 + n}", control_plane=True) for n in (1, 2, 3)])
     desk.api_down()
 
