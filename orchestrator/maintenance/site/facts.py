@@ -52,7 +52,9 @@ class SiteInventory:
 def take_inventory(manifests: Sequence[Manifest], pki: str) -> SiteInventory:
     """Return what is the site's own among a host's manifests. `pki` is kubeadm's certificate directory."""
     pods = site_pods(manifests)
-    settings, directories, pod_settings = set(), set(), set()
+    settings: set[str] = set()
+    directories: set[str] = set()
+    pod_settings: set[str] = set()
     encryption = ""
     for manifest in (each for each in manifests if each.name in STATIC and each.path.endswith(".yaml")):
         named = (manifest.host_path(value) for flag, value in manifest.flags if _FILE_FLAG.fullmatch(flag))
