@@ -6,13 +6,14 @@ from types import SimpleNamespace
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import KUBERNETES
-from orchestrator.cluster.facts.queries import CLOCK, EDITED, LOOK, OTHER_DATA
+from orchestrator.cluster.facts.queries import CLOCK, LOOK, OTHER_DATA
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import Answer, Node, NodeAddress, PodList
 from orchestrator.maintenance.api_address.facts import ADDRESS
+from orchestrator.maintenance.edits.queries import READ_FILES, RENDER
 from orchestrator.maintenance.etcd.queries import ETCD
 from orchestrator.maintenance.machines.add import steps
 from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
@@ -21,6 +22,7 @@ from orchestrator.maintenance.site.facts import PATHS
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.scripts import unchained
+from tests.fakes.services import section as framed
 from tests.fakes.static_pods import static_pod
 from tests.fakes.time import FakeClock
 from tests.fakes.unfinished import states_answer
@@ -36,7 +38,7 @@ SCRIPTS = {
 }  # fmt: skip
 #: Of a single healthy member.
 ETCD_ANSWER = (Path(__file__).parents[1] / "facts/hosts/etcd.txt").read_text()
-FLAGS = "@@diff 0\n--- a\n+++ b\n"
+SERVER_MANIFEST = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 
 
 def node(name, role="", **changes):
@@ -87,10 +89,10 @@ class Joining:
         self.nodes_there = {"cp-1": node("cp-1", "control-plane"), "node-2": node("node-2")}
         self.hosts, self.marks, self.unreached = {"node-4": BARE}, {}, set()
         self.ran, self.files, self.tokens, self.fails, self.pods, self.known = [], {}, set(), {}, (), []
-        self.endpoint, self.configuration, self.diff = (
+        self.endpoint, self.configuration, self.server_flags = (
             "https://api.example:6443",
             "controlPlaneEndpoint: api.example",
-            FLAGS,
+            (),
         )
         self.data_dir, self.kubelet_flag = "/var/lib/etcd", "--v=2"
         self.own_offers = "@@update 1\n There are no enabled repositories\n@@madison\n"
@@ -127,7 +129,7 @@ class Joining:
     def ask_whether_up(self, name):
         return Answer(alive=True, text="")
 
-    def ask(self, name, query, *words):
+    def ask(self, name, query, *words, stdin=None):
         if query is LOOK:
             manifest = static_pod("etcd", f"--data-dir={self.data_dir}", mounts=[self.data_dir])
             etcd = "".join(f" {line}\n" for line in manifest.splitlines())
@@ -138,7 +140,8 @@ class Joining:
         fixed = {
             OTHER_DATA: f"@@other {''.join(words[1:])}\n",
             CLOCK: f"@@clock\n {FakeClock().wall() + self.clocks.get(name, 0.0)}\n",
-            EDITED: self.diff,
+            READ_FILES: framed("file", text=f"{SERVER_MANIFEST}\n{static_pod('kube-apiserver', *self.server_flags)}"),
+            RENDER: "@@failed\n no kubeadm\n",
             STATES: states_answer(**self.states),
             ETCD: self.etcd,
             OFFERS: self.offers,

@@ -145,6 +145,8 @@ class JoiningOnHost(HostPart):
         for path in [path for path in self.machine.files if path.startswith(f"/run/orchestrator-{plan}/pods/")]:
             self.machine.files[f"/etc/kubernetes/manifests/{posixpath.basename(path)}"] = self.machine.files.pop(path)
         self.site.register(self.machine, plane="controlPlane" in settings)
+        for name, version in self.machine.manifests.items() if "patches" in settings else ():
+            self.machine.edits.rewrite_manifest(name, version, [f"--patches={settings['patches']['directory']}"])
         yield 5.0
         self.progress.add("joined")
         return 0

@@ -13,10 +13,9 @@ import yaml
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import parse_clock
-from orchestrator.cluster.facts.kubeadm import parse_edited
 from orchestrator.cluster.facts.limits import CLOCK_ERROR_S
 from orchestrator.cluster.facts.packages import KUBERNETES, parse_available, pattern
-from orchestrator.cluster.facts.queries import CLOCK, EDITED
+from orchestrator.cluster.facts.queries import CLOCK
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine import runs
@@ -48,6 +47,7 @@ from orchestrator.maintenance.machines.add.inheritance import (
     read_inheritance,
 )
 from orchestrator.maintenance.machines.add.joinable import find_source_node
+from orchestrator.maintenance.machines.add.manual_edits import ManualEdits, list_edits, read_manual_edits
 from orchestrator.maintenance.machines.add.steps import read_kubelet_flags, read_machine
 from orchestrator.maintenance.machines.distribution import refuse_rancher
 from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
@@ -68,7 +68,6 @@ _TAINT = re.compile(f"{_KEY}(?:={_VALUE})?:(?:NoSchedule|PreferNoSchedule|NoExec
 #: A single check. `all` would also hide unexpected failures.
 _PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9-]*")
 INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
-_ENCRYPTION = "encryption-provider-config"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,29 +102,35 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     version = read_version(reader, [node.name for node in planes])
     cluster = _cluster(reader, source.name, options.role)
     edited: tuple[str, ...] = ()
+    edits = None
     if options.role == planner.CONTROL_PLANE:
         hosts = {node.name: host_facts(reader, node.name) for node in planes}
         misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
         notes = (f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items())
-        edited = (*_edited(reader, source.name, version), *notes)
+        edits = read_manual_edits(reader, source.name, version)
+        edited = (*notes, *edits.warnings)
     files = ReleaseFiles(options.files, say)
     machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
     machines = [with_files(machine, files, version) for machine in machines]
     names = tuple(node.name for node in planes)
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
     summary, warnings = _summary(machines, request), (*edited, *of_hosts)
-    if options.role == planner.CONTROL_PLANE:
+    if edits:
         site = read_inheritance(reader, names, machines[0].host, machines[0].address)
         address = find_address(reader, names, f"https://{cluster.endpoint}")
-        summary += _describe_inheritance(site, source.name)
+        summary += _describe_inheritance(site, edits)
         warnings += tuple(f"the static pod {file} is not copied, because {why}" for file, why in site.lacking.items())
         warnings += _warnings(nodes, machines, cluster, address)
     return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
 
 
-def _describe_inheritance(site: Inheritance, source: str) -> str:
-    lists = {"Static pods": site.pods, "Files": site.files}
-    lines = (f"{label} from {source}: {', '.join(listed)}" for label, listed in lists.items() if listed)
+def _describe_inheritance(site: Inheritance, edits: ManualEdits) -> str:
+    lists = {
+        "Manual edits": list_edits(edits.kept),
+        "Static pods": ", ".join(site.pods),
+        "Files": ", ".join(site.files),
+    }
+    lines = (f"{label} from {edits.node}: {listed}" for label, listed in lists.items() if listed)
     return "".join(f"{part}\n" for line in lines for part in wrapped(line, 2))
 
 
@@ -222,21 +227,6 @@ def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
             remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
         )
     return cluster
-
-
-def _edited(reader: ClusterReader, plane: str, version: str) -> tuple[str, ...]:
-    """Warn about flags that are only in a node's manifests, because kubeadm does not give them to new nodes."""
-    diff, _ = parse_edited(reader.ask(plane, EDITED, version))
-    old, new = (set(re.findall(rf"^[{sign}] +- --([a-z0-9-]+)", diff, re.MULTILINE)) for sign in "-+")
-    flags = sorted(old - new)
-    if _ENCRYPTION in flags:
-        edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
-        raise Refused(
-            f"--{_ENCRYPTION} is only set in the manifest on {plane}, so a new API server could not read Secrets",
-            remedy=f"add it to apiServer.extraArgs and extraVolumes: {edit}",
-        )
-    shown = ", ".join(f"--{flag}" for flag in flags)
-    return (f"the new nodes will not get flags that are only in the manifests on {plane}: {shown}",) if flags else ()
 
 
 def _configuration(reader: ClusterReader) -> dict[str, object]:

@@ -50,10 +50,12 @@ from orchestrator.maintenance.machines.add.facts import (
     parse_flags,
     parse_machine,
 )
+from orchestrator.maintenance.machines.add.manual_edits import read_manual_edits
 from orchestrator.maintenance.packages.sources import FILES, SOURCES
 from orchestrator.maintenance.packages.steps import host_facts, job_status, run_job, target_version
 from orchestrator.output.text import count
 from orchestrator.shell import invocation, script
+from orchestrator.transport.locate import network_address
 
 SHORT_S = 60.0
 #: How often a booting host is checked. One check waits up to 20 s.
@@ -283,9 +285,14 @@ def _control_plane_files(
         settings["nodeRegistration"]["ignorePreflightErrors"].append(inheritance.directory_check(directory))
     site = inheritance.read_inheritance(writer, p.control_planes, step.node, p.address)
     files = {f"pods/{name}": text.encode() for name, text in site.pods.items()}
+    source = p.control_planes[0]
+    edits = read_manual_edits(writer, source, p.version)
+    if patches := edits.patches(network_address(writer.node(source)), p.address):
+        files |= {f"patches/{name}": text.encode() for name, text in patches.items()}
+        settings["patches"] = {"directory": f"/run/orchestrator-{p.plan}/patches"}
     lines = [*(f"copy {path}\n" for path in site.files), *(f"create {path}\n" for path in site.directories)]
     argv, stdin = invocation(CERTIFICATES), "".join(lines).encode()
-    shared = run_command(writer, p.control_planes[0], argv, stdin=stdin, timeout_s=SHORT_S, private=True)
+    shared = run_command(writer, source, argv, stdin=stdin, timeout_s=SHORT_S, private=True)
     return {**files, "certificates.tar": shared.stdout}
 
 

@@ -25,8 +25,8 @@ from tests.fakes.time import FakeClock
 from tests.scenario.maintenance.packages.test_locations import image, program, put
 
 PLANE = "control-plane"
-#: The manifest has a flag that kubeadm does not know.
-ENCRYPTED = "@@diff 0\n --- a\n -    - --encryption-provider-config=/x\n"
+#: A flag that is only in the manifest, and that the kubeadm of `Joining` cannot repeat.
+ENCRYPTED = ("--encryption-provider-config=/x",)
 
 
 @pytest.fixture
@@ -124,7 +124,7 @@ def one_name_twice(world):
         (other_version, "cp-1 v1.36.3, cp-3 v1.37.2"),
         (lambda w: setattr(w, "endpoint", ""), "kube-public/cluster-info"),
         (lambda w: setattr(w, "configuration", ""), "controlPlaneEndpoint"),
-        (lambda w: setattr(w, "diff", ENCRYPTED), "--encryption-provider-config"),
+        (lambda w: setattr(w, "server_flags", ENCRYPTED), "--encryption-provider-config"),
         (lambda w: w.unreached.add("ann@node-4"), "api.example:6443"),
         (lambda w: w.hosts.update({"node-4": {**BARE, "name": "node-2"}}), "node-2"),
         (lambda w: w.hosts.update({"node-4": {**BARE, "cgroup": "tmpfs"}}), "cgroup v1"),
@@ -263,12 +263,10 @@ def test_unusual_etcd_data_directory_is_a_warning_for_a_new_control_plane_node(w
 
 
 def test_new_control_plane_node_gets_warnings_about_flags_load_balancer_and_quorum(world):
-    world.diff = "@@diff 0\n --- a\n +++ b\n -    - --audit-log-path=/x\n -    - --v=2\n +    - --v=3\n"
-
     found = prepared(world, role=PLANE)
 
-    audit, balancer, even = found.warnings
-    assert ("--audit-log-path" in audit, "--v" in audit) == (True, False)
+    edits, balancer, even = found.warnings
+    assert all(words in edits for words in ("manual edits", "no kubeadm"))
     assert all(address in balancer for address in ("10.0.0.4:6443", "api.example:6443"))
     assert "etcd" in even
     assert prepared(world).warnings == ()

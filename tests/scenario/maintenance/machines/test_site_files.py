@@ -43,6 +43,20 @@ def test_new_node_gets_the_static_pods_with_its_own_address_and_their_files(site
     assert "kube-vip.yaml" in output.err
 
 
+def test_new_node_gets_the_flags_that_were_added_by_hand_with_its_own_address(site, run):
+    def flags_of(machine):
+        return {f"--bind-address={machine.address}", f"--encryption-provider-config={ENCRYPTION}"}
+
+    for machine in site.planes():
+        machine.edits.flags["kube-apiserver"] = tuple(flags_of(machine))
+
+    output = run(ADD)
+
+    new = site.machines["new-1"]
+    assert set(new.edits.flags["kube-apiserver"]) == flags_of(new)
+    assert "--encryption-provider-config" in output.err
+
+
 def test_what_a_new_node_will_lack_is_named(site, run):
     use_virtual_ip(site, "keepalived")
     site.machines["cp-2"].files[KUBE_VIP] = static_pod("kube-vip").encode()

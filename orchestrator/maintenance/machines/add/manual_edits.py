@@ -1,0 +1,94 @@
+"""Repeat the manual edits of a control plane node's static pods on a new one, with patches for `kubeadm join`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.maintenance.edits.patches import patch_files
+from orchestrator.maintenance.edits.queries import read_files
+from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_index
+from orchestrator.maintenance.edits.survey import Comparison, compare_static_pods, kubeadm_of
+from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, for_new_node
+
+_SERVER = "kube-apiserver"
+_EXISTING = "--initial-cluster-state=existing"
+
+
+@dataclass(frozen=True, slots=True)
+class ManualEdits:
+    """How the static pods of a node differ from those that `kubeadm join` would write."""
+
+    comparison: Comparison
+    node: str
+
+    @property
+    def kept(self) -> tuple[Edit, ...]:
+        """The edits that a new node gets."""
+        return self.comparison.keepable
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """What a new node will lack, or may lack."""
+        if problem := self.comparison.problem:
+            return (f"the new nodes will not get any manual edits of the manifests on {self.node}: {problem}",)
+        if lost := self.comparison.unkeepable:
+            return (f"the new nodes will not get these manual edits on {self.node}: {list_edits(lost)}",)
+        return ()
+
+    def patches(self, old_address: str, new_address: str) -> dict[str, str]:
+        """Return the patches for the node with the new address, by file name. They may contain secrets."""
+
+        def readdressed(value: Any) -> Any:
+            return json.loads(for_new_node(json.dumps(value, default=str), old_address, new_address))
+
+        planned = {target: readdressed(pod) for target, pod in self.comparison.planned.items()}
+        if "etcd" in planned:
+            _add_cluster_state(planned["etcd"])
+        return patch_files((replace(edit, value=readdressed(edit.value)) for edit in self.kept), planned, {})
+
+
+def list_edits(edits: tuple[Edit, ...]) -> str:
+    """Return the names of edits without their values."""
+    return ", ".join(f"{edit.target} {edit.name}" for edit in edits)
+
+
+def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualEdits:
+    """Compare a node's static pods with kubeadm's. Refuse if a new API server could not read encrypted Secrets."""
+    files = read_files(reader, node)
+    try:
+        comparison = compare_static_pods(kubeadm_of(reader, node, version, files), files)
+    except FactUnreadable as err:
+        comparison = Comparison(problem=str(err))
+    encrypts = _SERVER in files.manifests and files.manifests[_SERVER].flag(ENCRYPTION_FLAG)
+    if encrypts and not _will_encrypt(reader, comparison):
+        edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
+        raise Refused(
+            f"--{ENCRYPTION_FLAG} is only set in the manifest on {node}, so a new API server could not read Secrets",
+            remedy=f"add it to apiServer.extraArgs and extraVolumes: {edit}",
+        )
+    return ManualEdits(comparison, node)
+
+
+def _will_encrypt(reader: ClusterReader, comparison: Comparison) -> bool:
+    if _SERVER in comparison.with_edits:
+        return bool(as_manifest(_SERVER, comparison.with_edits[_SERVER]).flag(ENCRYPTION_FLAG))
+    # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.
+    server = (load_configuration(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
+    extras = server.get("extraArgs") or ()
+    return any((each.get("name") if isinstance(each, Mapping) else each) == ENCRYPTION_FLAG for each in extras)
+
+
+def _add_cluster_state(pod: Document) -> None:
+    """Give etcd the flag that only a joining member has, because patches refer to flags by their position."""
+    # Source: kubeadm, `getEtcdCommand`. The flags are sorted by name.
+    command = pod["spec"]["containers"][component_index("etcd", pod)]["command"]
+    names = [word.partition("=")[0] for word in command]
+    if "--initial-cluster" in names and "--initial-cluster-state" not in names:
+        command.insert(names.index("--initial-cluster") + 1, _EXISTING)
