@@ -79,7 +79,6 @@ def answer(machine, query, words, since, stdin=b""):
         FIND_IMAGE: lambda: "".join(section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         READ_PROXY_SERVER: lambda: section("server", text=machine.proxy_server),
-        queries.EDITED: lambda: section("diff", "0") + section("why"),
     }
     answers |= PREREQUISITE_ANSWERS | rollback_answers(machine, words)
     answers |= encryption_answers(machine, words)

@@ -91,19 +91,6 @@ def _moment(directory: str) -> tuple[str, int]:
     return match[1], ((day * 24 + hour) * 60 + minute) * 60 + second
 
 
-def parse_edited(answer: str) -> tuple[str, str]:
-    """Parse the answer of `queries.EDITED`: the diff of manifests that were edited manually, and an error."""
-    # Source: `kubeadm upgrade diff` 1.36 to 1.38 exits with 0 whether manifests differ or not. Since 1.38 it compares
-    # etcd's manifest, too, but without the members of etcd: each control plane that joined would look edited.
-    parts = sections(answer)
-    diff = parts.get("diff", [])
-    _, *files = re.split(r"^(?=--- )", diff[0].text if diff else "", flags=re.MULTILINE)
-    edited = "".join(file for file in files if not file.partition("\n")[0].endswith("/etcd.yaml"))
-    error = "\n".join(section.text for section in parts.get("why", ())).strip()
-    failed = not diff or diff[0].words != ("0",)
-    return edited.rstrip("\n"), (error or NO_MESSAGE) if failed else ""
-
-
 # ---- preflight -------------------------------------------------------------------------------------------------------
 
 

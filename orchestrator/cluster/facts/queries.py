@@ -50,8 +50,6 @@ REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
 #: Source: kubeadm 1.36 and 1.37: each upgrade moves the old manifests into a directory of its own. Before it replaces a
 #: stacked etcd, it copies the data directory of the member. `hosts.detached` describes the file `started`.
 KEPT = define("kept", script(__file__, "kept.sh"), 30.0)
-#: The differences between the host's manifests and those that the installed kubeadm would write.
-EDITED = define("edited", script(__file__, "edited.sh"), 60.0)
 
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
 #: directory or a manifest that contains it.

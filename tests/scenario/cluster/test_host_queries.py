@@ -10,7 +10,7 @@ import pytest
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_connections, parse_host
-from orchestrator.cluster.facts.kubeadm import OtherData, keep_data, parse_edited, parse_other_data, parse_preflight
+from orchestrator.cluster.facts.kubeadm import OtherData, keep_data, parse_other_data, parse_preflight
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.cluster.facts.sections import sections
@@ -157,48 +157,6 @@ def test_kubeadm_gets_the_manifests_proxies_if_its_environment_has_none(host):
     said = host.do(scripts.using("cluster/facts/proxies.sh", command))
 
     assert sorted(said.splitlines()) == ["0", "HTTP_PROXY=http://10.0.0.9:3128", "no_proxy=mine", "upgrade"]
-
-
-def test_patches_do_not_count_as_manual_edits(host):
-    (host.root / "etc/kubernetes/admin.conf").touch()
-    names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
-    for name in names:
-        host.manifest(f"{name}.yaml", POD.format(name=name, more="    - --v=4\n"))
-    host.program("kubectl", "printf 'apiVersion: kubeadm.k8s.io/v1beta4\\nkind: ClusterConfiguration\\n'")
-    host.program("kubeadm", f"cp {MANIFESTS}/*.yaml $KUBEADM_INIT_DRYRUN_DIR")
-    same = parse_edited(host.do(queries.EDITED.script, "v1.36.3", "/etc/patches"))
-    host.program(
-        "kubeadm",
-        f"sed s/v=4/v=2/ {MANIFESTS}/kube-scheduler.yaml > $KUBEADM_INIT_DRYRUN_DIR/x\n"
-        f"cp {MANIFESTS}/*.yaml $KUBEADM_INIT_DRYRUN_DIR; cd $KUBEADM_INIT_DRYRUN_DIR; mv x kube-scheduler.yaml",
-    )
-
-    diff, why = parse_edited(host.do(queries.EDITED.script, "v1.36.3", "/etc/patches"))
-
-    assert same == ("", "")
-    assert [line for line in diff.splitlines() if line[:1] in "+-"][2:] == ["-    - --v=4", "+    - --v=2"]
-    assert why == ""
-
-
-def test_volume_added_to_etcds_manifest_is_a_manual_edit(host):
-    (host.root / "etc/kubernetes/admin.conf").touch()
-    made = MANIFEST.format(data="/data", pki="/pki")
-    moved = (
-        made.replace(" path: /data", " path: /restored")
-        .replace("dir=/data", "dir=/old")
-        .replace("Path: /data", "Path: /old")
-    )
-    host.manifest("etcd.yaml", moved.replace("path: /pki/etcd", "path: /my/certs"))
-    host.program("kubectl", "printf 'apiVersion: kubeadm.k8s.io/v1beta4\\nkind: ClusterConfiguration\\n'")
-    host.program("kubeadm", f"[ \"$1\" = upgrade ] || cat > $KUBEADM_INIT_DRYRUN_DIR/etcd.yaml <<'END'\n{made}END")
-
-    diff, why = parse_edited(host.do(queries.EDITED.script, "v1.36.3"))
-
-    assert [line for line in diff.splitlines() if line[:1] in "+-"][2:] == [
-        "-      path: /my/certs",
-        "+      path: /pki/etcd",
-    ]
-    assert why == ""
 
 
 @pytest.mark.parametrize(

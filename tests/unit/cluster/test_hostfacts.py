@@ -477,39 +477,6 @@ def test_long_failure_keeps_its_end():
     assert why.endswith("the end")
 
 
-def test_only_the_diff_counts_in_the_output_for_edited_manifests():
-    diff = "--- /etc/kubernetes/manifests/kube-apiserver.yaml\n+++ new manifest\n@@ -1 +1 @@\n-    - --v=4"
-    answer = "@@diff 0\n" + "".join(f" {line}\n" for line in ("[upgrade/diff] Reading", *diff.split("\n")))
-
-    assert kubeadm.parse_edited(answer) == (diff, "")
-    assert kubeadm.parse_edited("@@diff 0\n [upgrade/diff] Reading\n@@why\n W1 a warning\n") == ("", "")
-    assert kubeadm.parse_edited(answer.replace("diff 0", "diff 1") + "@@why\n no file\n") == (diff, "no file")
-
-
-@pytest.mark.parametrize("order", [(0, 1, 2), (1, 0, 2), (0, 2, 1)])
-def test_the_difference_of_etcds_manifest_is_left_out(order):
-    server, etcd, scheduler = (
-        f"--- /etc/kubernetes/manifests/{name}.yaml\n+++ new manifest\n@@ -1 +1 @@\n-    - --old={name}\n"
-        for name in ("kube-apiserver", "etcd", "kube-scheduler")
-    )
-    said = "[upgrade/diff] Reading\n" + "".join((server, etcd, scheduler)[i] for i in order)
-    answer = "@@diff 0\n" + "".join(f" {line}\n" for line in said.splitlines())
-
-    assert kubeadm.parse_edited(answer) == ((server + scheduler).rstrip("\n"), "")
-
-
-@pytest.mark.parametrize(
-    ("answer", "why"),
-    [
-        ("@@diff 1\n@@why\n error: no configuration\n", "error: no configuration"),
-        ("@@diff 1\n@@why\n", kubeadm.NO_MESSAGE),
-        ("", kubeadm.NO_MESSAGE),
-    ],
-)
-def test_failed_comparison_differs_from_an_empty_diff(answer, why):
-    assert kubeadm.parse_edited(answer) == ("", why)
-
-
 def test_images_that_a_new_version_wants_are_those_that_its_kubeadm_names():
     answer = "@@wanted\n registry.k8s.io/etcd:3.7.0-0\n registry.k8s.io/pause:3.10.2\n@@preflight 0\n@@end\n"
 
