@@ -97,3 +97,11 @@ def test_undo_first_ends_the_pod_moves_that_the_drain_started():
 
 def test_undo_of_a_run_that_did_not_start_is_empty():
     assert undo("run-7", remove("p", [WORKER], REQUEST), {}).waves == ()
+
+
+def test_the_sites_files_are_deleted_after_the_reset():
+    target = RemoveTarget("cp-1", files=("/etc/kubernetes/enc/enc.yaml",))
+
+    actions = [step.action for step in remove("removal", [target], RemoveRequest("ann", FLAGS, None)).steps()]
+
+    assert actions[actions.index("remove.reset") + 1] == "remove.files"
