@@ -6,7 +6,13 @@ import base64
 import re
 from collections.abc import Callable, Iterable
 
-from orchestrator.commands.certificates.facts import SIGNER_FLAG, CertificateFile, Edit, FileChange, HostCertificates
+from orchestrator.commands.certificates.facts import (
+    SIGNER_FLAG,
+    CertificateFile,
+    FileChange,
+    FileEdit,
+    HostCertificates,
+)
 from orchestrator.errors import Refused
 
 #: Returns the new certificates and the new key for a file, signed by the CA that the change specifies.
@@ -40,17 +46,17 @@ def new_contents(  # noqa: C901  a case for each edit
     for change in changes:
         path = change.path
         match change.edit:
-            case Edit.PUT:
+            case FileEdit.PUT:
                 files[path] = change.value.encode()
-            case Edit.COPY:
+            case FileEdit.COPY:
                 files[path] = read_key(change.value)
-            case Edit.EMBED:
+            case FileEdit.EMBED:
                 embed(path, "certificate-authority", change.value.encode())
-            case Edit.POINT:
+            case FileEdit.POINT:
                 edit(path, rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)""", change.value.encode())
-            case Edit.REMOVE:
+            case FileEdit.REMOVE:
                 files |= dict.fromkeys(filter(None, (leaves[path].key, path)))
-            case Edit.ISSUE:
+            case FileEdit.ISSUE:
                 file = leaves[path]
                 certificates, key = issue(file, change.value)
                 if file.embedded:

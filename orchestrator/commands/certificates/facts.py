@@ -334,7 +334,7 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
 # ---- what changes ----------------------------------------------------------------------------------------------------
 
 
-class Edit(StrEnum):
+class FileEdit(StrEnum):
     """What happens to a file."""
 
     ISSUE = "issue"  # a new key, and a certificate for the same names; `value` is the issuing CA
@@ -350,7 +350,7 @@ class FileChange:
     """One change of a file."""
 
     path: str
-    edit: Edit
+    edit: FileEdit
     value: str = ""
 
 
@@ -366,9 +366,9 @@ def is_due(file: CertificateFile, now: float) -> bool:
 def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> FileChange | None:
     """Return the change that renews a certificate; None if its key or its CA's key is elsewhere."""
     if file.is_self_signed:
-        return FileChange(file.path, Edit.REMOVE)
+        return FileChange(file.path, FileEdit.REMOVE)
     signer = next((signer for signer in signers if file.first.is_issued_by(signer.first)), None)
-    return FileChange(file.path, Edit.ISSUE, signer.path) if signer and file.key else None
+    return FileChange(file.path, FileEdit.ISSUE, signer.path) if signer and file.key else None
 
 
 def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
@@ -389,7 +389,7 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
         if file.first.is_ca and file.path != host.in_pki(SIGNER):
             wanted = with_trust(file.chain, replacement, phase)
             if wanted != "".join(certificate.pem for certificate in file.chain):
-                changes.append(FileChange(file.path, Edit.EMBED if file.embedded else Edit.PUT, wanted))
+                changes.append(FileChange(file.path, FileEdit.EMBED if file.embedded else FileEdit.PUT, wanted))
     for ca in replacement.cas:
         if host.is_control_plane:
             changes += _key_changes(host, replacement, ca, phase)
@@ -405,10 +405,10 @@ def _key_changes(
 ) -> Iterator[FileChange]:
     trusted = "".join(replacement.trusted(ca, phase))
     if ca is CaKind.SERVICE_ACCOUNTS and host.token_keys != trusted:
-        yield FileChange(host.in_pki(ca.public), Edit.PUT, trusted)
+        yield FileChange(host.in_pki(ca.public), FileEdit.PUT, trusted)
     key = host.in_pki(ca.key)
     if phase is not Phase.TRUST and host.keys.get(key) != replacement.keys[f"{ca}.key"]:
-        yield FileChange(key, Edit.COPY, f"{STAGE_DIRECTORY}/{ca}.key")
+        yield FileChange(key, FileEdit.COPY, f"{STAGE_DIRECTORY}/{ca}.key")
 
 
 def _certificate_changes(
@@ -418,7 +418,7 @@ def _certificate_changes(
     for file in host.leaves:
         crossed = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
         if file.key and (file.first.is_issued_by(old) or (crossed and phase is Phase.DROP)):
-            yield FileChange(file.path, Edit.ISSUE, ca)
+            yield FileChange(file.path, FileEdit.ISSUE, ca)
 
 
 def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
@@ -427,8 +427,8 @@ def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phas
         return
     signing, file = replacement.trusted(CaKind.CLUSTER, phase)[0], host.file(host.in_pki(SIGNER))
     if phase is not Phase.DROP and (not file or file.first.pem != signing):
-        yield FileChange(host.in_pki(SIGNER), Edit.PUT, signing)
+        yield FileChange(host.in_pki(SIGNER), FileEdit.PUT, signing)
     # The flag keeps its directory: a link to it may not exist in the container.
     wanted = posixpath.join(posixpath.dirname(named), CaKind.CLUSTER.public if phase is Phase.DROP else SIGNER)
     if named != wanted:
-        yield FileChange(CONTROLLER_MANAGER, Edit.POINT, wanted)
+        yield FileChange(CONTROLLER_MANAGER, FileEdit.POINT, wanted)

@@ -22,8 +22,8 @@ from orchestrator.commands.certificates.facts import (
     STAGE_DIRECTORY,
     CaKind,
     CertificateFile,
-    Edit,
     FileChange,
+    FileEdit,
     HostCertificates,
     Phase,
     StagedReplacement,
@@ -280,7 +280,7 @@ class WriteFiles(Converge):
             replacement = read_replacement(reader, step.params.source)
             return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
         return [
-            FileChange(file.path, Edit.ISSUE if renewal.ca_path else Edit.REMOVE, renewal.ca_path)
+            FileChange(file.path, FileEdit.ISSUE if renewal.ca_path else FileEdit.REMOVE, renewal.ca_path)
             for renewal in step.params.renewals
             if (file := host.file(renewal.path)) and file.first.fingerprint == renewal.fingerprint
         ]

@@ -12,8 +12,8 @@ from orchestrator.commands.certificates.facts import (
     CONTROLLER_MANAGER,
     STAGE_DIRECTORY,
     CaKind,
-    Edit,
     FileChange,
+    FileEdit,
     Phase,
     is_due,
     parse_certificates,
@@ -143,9 +143,9 @@ def test_the_certificates_of_a_kubelet_are_due_later_than_the_others(days, due):
 def test_a_certificate_is_renewed_by_the_ca_that_signed_it_and_not_by_one_of_the_same_name():
     host, other = read(kubeadm_cluster(1)), read(kubeadm_cluster(1))
 
-    assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, Edit.ISSUE, CA)
+    assert renewal_of(host.file(SERVER), host.signers) == FileChange(SERVER, FileEdit.ISSUE, CA)
     assert renewal_of(host.file(SERVER), other.signers) is None
-    assert renewal_of(host.file(f"{KUBELET}/kubelet.crt"), ()).edit is Edit.REMOVE
+    assert renewal_of(host.file(f"{KUBELET}/kubelet.crt"), ()).edit is FileEdit.REMOVE
     assert not host.trusts(other.file(CA).chain)
 
 
@@ -173,8 +173,9 @@ def test_the_first_phase_changes_trust_only_and_gives_the_controller_manager_its
     replacement = staged(cluster, CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS)
 
     assert edits(replacement_changes(read(cluster), replacement, Phase.TRUST)) == [
-        ("ca-signer.crt", Edit.PUT), (CONTROLLER_MANAGER, Edit.POINT), ("ca.crt", Edit.PUT), (ADMIN_CONF, Edit.EMBED),
-        ("/etc/kubernetes/kubelet.conf", Edit.EMBED), ("sa.pub", Edit.PUT),
+        ("ca-signer.crt", FileEdit.PUT), (CONTROLLER_MANAGER, FileEdit.POINT),
+        ("ca.crt", FileEdit.PUT), (ADMIN_CONF, FileEdit.EMBED),
+        ("/etc/kubernetes/kubelet.conf", FileEdit.EMBED), ("sa.pub", FileEdit.PUT),
     ]  # fmt: skip
 
 
@@ -183,7 +184,11 @@ def test_a_worker_gets_no_key_of_a_ca():
 
     changes = replacement_changes(read(cluster, "node-1"), staged(cluster, *CaKind), Phase.SWITCH)
 
-    assert edits(changes) == [("ca.crt", Edit.PUT), ("/etc/kubernetes/kubelet.conf", Edit.EMBED), (CLIENT, Edit.ISSUE)]
+    assert edits(changes) == [
+        ("ca.crt", FileEdit.PUT),
+        ("/etc/kubernetes/kubelet.conf", FileEdit.EMBED),
+        (CLIENT, FileEdit.ISSUE),
+    ]
 
 
 def test_the_last_phase_takes_the_link_to_the_old_ca_out_and_restores_the_manifest_last():
@@ -196,8 +201,8 @@ def test_the_last_phase_takes_the_link_to_the_old_ca_out_and_restores_the_manife
     switch, drop = (replacement_changes(read(cluster), replacement, phase) for phase in (Phase.SWITCH, Phase.DROP))
 
     assert {SERVER, SIGNER, CONTROLLER_MANAGER}.isdisjoint(change.path for change in switch)
-    assert {("apiserver.crt", Edit.ISSUE), ("ca.key", Edit.COPY)} <= set(edits(drop))
-    assert drop[-1] == FileChange(CONTROLLER_MANAGER, Edit.POINT, CA)
+    assert {("apiserver.crt", FileEdit.ISSUE), ("ca.key", FileEdit.COPY)} <= set(edits(drop))
+    assert drop[-1] == FileChange(CONTROLLER_MANAGER, FileEdit.POINT, CA)
 
 
 PODS = """\
