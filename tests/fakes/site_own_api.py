@@ -90,7 +90,7 @@ class OwnApiOnHost(HostPart):
         parts = [section(name, text="\n".join(lines)) for name, lines in rows.items()]
         return "".join([*parts, section("clock", timestamp(self.site.wall()))])
 
-    def _request(self, method, url):
+    def _request(self, method, url, **_):
         if not self.machine.serves():
             return section("failed", text="The connection to the server was refused")
         parts = urlsplit(url)
