@@ -20,16 +20,13 @@ _SOURCE = re.compile(r"^\. \./(\S+)\n", re.MULTILINE)
 _PARAMETERS = re.compile(r"^# Parameters: (.+)$", re.MULTILINE)
 _RUNS_AFTER = re.compile(r"^# Runs after: (.+)$", re.MULTILINE)
 _COMMENT_OR_BLANK = re.compile(r"^ *(#(?! Parameters: | Runs after: ).*)?\n", re.MULTILINE)
-#: A function on one line, or up to the next closing bracket in the first column.
-FUNCTION = re.compile(r"^(\w+)\(\) [({](?:.+|\n(?:.*\n)*?[)}].*)\n", re.MULTILINE)
-_WORD = re.compile(r"\w+")
 
 
 @cache
 def script(module: str, *names: str) -> str:
     """Read a script next to `module`, which is `__file__`. With several names, all but the last are libraries.
 
-    The result contains the libraries. Comments and the functions that the script never calls are left out.
+    The result contains the libraries. Comments and blank lines are left out, because a command line has a size limit.
     """
     known = set()
 
@@ -40,15 +37,7 @@ def script(module: str, *names: str) -> str:
         return _SOURCE.sub(lambda line: read(_ROOT / line[1]), path.read_text(encoding="utf-8"))
 
     text = "".join(read(Path(module).parent / name) for name in names)
-    return _without_unused_functions(_COMMENT_OR_BLANK.sub("", text))
-
-
-def _without_unused_functions(text: str) -> str:
-    unused = {function[1]: function[0] for function in FUNCTION.finditer(text)}
-    used_code = FUNCTION.sub("", text)
-    while called := unused.keys() & _WORD.findall(used_code):
-        used_code = "".join(unused.pop(name) for name in called)
-    return FUNCTION.sub(lambda function: "" if function[1] in unused else function[0], text)
+    return _COMMENT_OR_BLANK.sub("", text)
 
 
 def chain(text: str) -> list[str]:

@@ -1,11 +1,14 @@
-"""Read each host's layout once, and pass it to the scripts that run there."""
+"""Pass each host's layout, which is read once, and the current values of its manifests to the scripts there."""
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Mapping, Sequence
+from functools import partial
 
+from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, script_environment
 from orchestrator.cluster.facts.layout import LAYOUT, MARK, HostLayout, parse_layout
+from orchestrator.cluster.facts.sections import Query
 from orchestrator.engine.host import Host, check_result
 from orchestrator.shell import command_line
 
@@ -24,10 +27,16 @@ class Layouts:
             one_at_a_time = self._reading.setdefault(host, threading.Lock())
         with one_at_a_time:
             if host not in self._known:
-                done = host.run(command_line(LAYOUT.script), timeout_s=LAYOUT.timeout_s, repeatable=True)
-                self._known[host] = parse_layout(check_result(host, done).stdout.decode(errors="replace"))
+                self._known[host] = parse_layout(_ask(host, LAYOUT))
             return self._known[host]
 
     def environment(self, host: Host, argv: Sequence[str]) -> Mapping[str, str]:
-        """Return the variables for a command: the host's layout if its script includes `layout.sh`, else none."""
-        return self.of(host).environment() if any(MARK in word for word in argv) else {}
+        """Return the variables for a command whose script includes `layout.sh` or `manifest_values.sh`."""
+        layout = self.of(host).environment() if any(MARK in word for word in argv) else {}
+        # Runs and operators change manifests at any time, so they are read for each command.
+        return layout | script_environment(argv, partial(_ask, host, HOST_MANIFESTS))
+
+
+def _ask(host: Host, query: Query, *words: str) -> str:
+    done = host.run(command_line(query.script, words), timeout_s=query.timeout_s, repeatable=True, private=True)
+    return check_result(host, done).stdout.decode(errors="replace")

@@ -5,8 +5,8 @@ import json
 import struct
 import subprocess
 
-from orchestrator.shell import FUNCTION
 from tests.fakes import boltfiles
+from tests.fakes.scripts import FUNCTION
 from tests.fakes.services import section
 
 

@@ -4,6 +4,7 @@ import copy
 
 import yaml
 
+from orchestrator.cluster.facts.kubeadm import DATA
 from orchestrator.commands.upgrade.rollback.settings import ASK_ABOUT_FLAGS, READ_MANIFESTS
 from orchestrator.commands.upgrade.rollback.steps import kept_manifest, rollback_directory
 from tests.fakes.services import section
@@ -18,6 +19,7 @@ def rollback_answers(machine, words):
     def manifests():
         before = copy.copy(machine)
         before.emulates, before.manifests = {}, dict(_copied(machine, path) for path in words)
+        before.data_dir = DATA  # as kubeadm wrote it
         before.server_flags = _old_flags(machine)
         parts = [section("copy", name, text=before.manifest(name)) for name in before.manifests]
         parts += [section("current", name, text=machine.manifest(name)) for name in machine.manifests]

@@ -8,6 +8,8 @@ import orchestrator
 from orchestrator.shell import chain, parameters, script
 
 ROOT = Path(orchestrator.__file__).parent
+#: A function on one line, or up to the next closing bracket in the first column.
+FUNCTION = re.compile(r"^(\w+)\(\) [({](?:.+|\n(?:.*\n)*?[)}].*)\n", re.MULTILINE)
 #: The scripts that prepare something for another one.
 _PREPARING = {
     earlier for path in ROOT.rglob("*.sh") if "# Runs after: " in path.read_text()

@@ -11,8 +11,9 @@ import tarfile
 from functools import cache
 from pathlib import Path
 
+from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, script_environment
 from orchestrator.shell import command_line, invocation
-from orchestrator.transport.commands import with_timeout
+from orchestrator.transport.commands import with_environment, with_timeout
 from orchestrator.transport.local import LocalTransport
 from tests.fakes import scripts
 from tests.fakes.hosts import machine
@@ -232,7 +233,7 @@ class ShellHost:
 
     def execute(self, argv, *, stdin=b"", before=""):
         """Run a command line after the shell code `before`. Its output is bytes."""
-        argv = with_timeout(argv, timeout_s=120.0)
+        argv = with_timeout(with_environment(argv, self.manifest_values(argv)), timeout_s=120.0)
         if before:
             argv = ["/bin/sh", "-c", f'set -e\n{before}\nexec "$@"', "sh", *argv]
         return subprocess.run(self.enter(argv), input=stdin, capture_output=True, timeout=150, check=False)
@@ -260,7 +261,13 @@ class ShellHost:
 
     def machine(self, name="cp-1"):
         """Return the host as the program reaches it."""
-        return machine(_Transport(self), name=name)
+        reached = machine(_Transport(self), name=name)
+        reached.environment = lambda _, argv: self.manifest_values(argv)
+        return reached
+
+    def manifest_values(self, argv):
+        """Return the variables with which the program passes values from the host's manifests to a command."""
+        return script_environment(argv, lambda *words: ShellHost.run(self, HOST_MANIFESTS.script, *words).stdout)
 
 
 class _Transport(LocalTransport):

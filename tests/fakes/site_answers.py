@@ -174,8 +174,7 @@ def _kept(machine):
     return "".join([*parts, section("end")])
 
 
-def _other_data(machine, now, new):
-    then = "/var/lib/etcd" if new.endswith(".yaml") else new
+def _other_data(machine, now, then):
     return "" if now == then else section("other", then, text=machine.written.get(then, ""))
 
 

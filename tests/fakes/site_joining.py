@@ -4,7 +4,6 @@ import hashlib
 import json
 import posixpath
 
-from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS
 from orchestrator.maintenance.machines.add import steps as add
 from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
 from orchestrator.maintenance.machines.remove import steps as remove
@@ -37,7 +36,6 @@ class JoiningOnHost(HostPart):
             CLUSTER: self._describe_cluster,
             ENDPOINT: lambda *_: section("address", text=self.machine.address) + section("reached"),
             KUBELET_FLAGS: lambda *_: "",
-            HOST_MANIFESTS: self._print_manifests,
             PATHS: self._describe_paths,
             remove.LEFT: self._list_left,
             remove.SERVER: lambda: section("server", text=self.site.endpoint) + section("end"),
@@ -75,12 +73,6 @@ class JoiningOnHost(HostPart):
         if node in site.nodes:
             facts["node"] = node
         return "".join(section(name, text=text) for name, text in facts.items()) + section("end")
-
-    def _print_manifests(self, *_):
-        directory, machine = "/etc/kubernetes/manifests", self.machine
-        texts = {path: text.decode() for path, text in machine.files.items() if posixpath.dirname(path) == directory}
-        texts |= {f"{directory}/{name}.yaml": machine.manifest(name) for name in machine.manifests}
-        return "".join(section("pod", path, text=text) for path, text in sorted(texts.items()))
 
     def _describe_paths(self, *paths):
         parts = []

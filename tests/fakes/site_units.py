@@ -2,6 +2,7 @@
 
 import hashlib
 
+from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, KUBELET_DIRECTORY
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
@@ -42,6 +43,7 @@ class UnitsOnHost(HostPart):
     def answers(self):
         return {
             SERVICES: self._describe,
+            HOST_MANIFESTS: self._print_manifests,
             PROGRAMS: lambda *words: "".join(section("program", w, text=f"path={w}") for w in words if w[:1] == "/"),
             CHECK_FLAGS: lambda component, *_, stdin=None: self.rejected_flags.get(component, ""),
             STAGED: self._describe_staged,
@@ -94,6 +96,19 @@ class UnitsOnHost(HostPart):
             self.machine.start_kubelet()
             for name in tuple(self.machine.manifests):
                 self.machine.start_component(name)
+
+    def _print_manifests(self, *_):
+        machine = self.machine
+        kubeadms = {f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC}
+        others = [path for path in machine.files.keys() - kubeadms if path.rpartition("/")[0] == KUBELET_DIRECTORY]
+        pods = {path: machine.files[path].decode() for path in others}
+        pods |= {f"{KUBELET_DIRECTORY}/{name}.yaml": machine.manifest(name) for name in machine.manifests}
+        aside = {
+            f"/etc/kubernetes/orchestrator-run/{name}.yaml": machine.manifest(name, version)
+            for name, version in (machine.etcd.aside | machine.etcd.moved_by_hand).items()
+        }
+        files = {"pod": dict(sorted(pods.items())), "aside": aside}
+        return "".join(section(kind, path, text=text) for kind in files for path, text in files[kind].items())
 
     def _describe(self, *_):
         machine = self.machine

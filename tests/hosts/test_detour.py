@@ -6,6 +6,7 @@ from lab import host as this_machine
 from orchestrator.commands.upgrade.steps import WITH_DETOUR
 from orchestrator.shell import invocation
 from tests.fakes.shellhost import TOO_LONG, ShellHost
+from tests.fakes.static_pods import static_pod
 
 pytestmark = pytest.mark.root
 
@@ -66,7 +67,7 @@ def host(tmp_path):
     made.shares_processes = True
     made.add_tools("ip", "iptables", "iptables-save", "nsenter", "python3", "setpriv")
     made.add_directories("lib", "python3*")
-    made.write("/etc/kubernetes/manifests/kube-apiserver.yaml", f"    - --advertise-address={OWN}\n")
+    made.write("/etc/kubernetes/manifests/kube-apiserver.yaml", static_pod("server", f"--advertise-address={OWN}"))
     made.write("/serve", SERVE, 0o755)
     made.path("/var/run").symlink_to("/run")
     made.program("within", 'name=$1; shift; exec nsenter --net="/run/netns/$name" "$@"')

@@ -1,6 +1,7 @@
 """Rules for all scripts that run on hosts."""
 
 import re
+import shlex
 from collections import Counter
 from pathlib import Path
 
@@ -8,7 +9,8 @@ import orchestrator
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.upgrade.steps import RESTART_KUBELET
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART, SOURCES
-from orchestrator.shell import FUNCTION, script
+from orchestrator.shell import command_line, script
+from tests.fakes.scripts import FUNCTION
 
 ROOT = Path(orchestrator.__file__).parent
 #: These find the layout, or look for leftovers in the default place too, or install a new host with the defaults.
@@ -83,8 +85,11 @@ def test_libraries_only_define_functions_and_constants():
     assert {str(path.relative_to(ROOT)): code_of(path) for path in LIBRARIES if code_of(path)} == {}
 
 
-def test_no_script_is_longer_than_300_lines():
-    assert {name: text.count("\n") for name, text in SCRIPTS.items() if text.count("\n") > 300} == {}
+def test_every_command_line_fits_into_one_argument():
+    """sshd passes a command to the shell as one argument, which Linux limits to 128 KiB. Half is left for the rest."""
+    sizes = {name: len(shlex.join(command_line(text)).encode()) for name, text in SCRIPTS.items()}
+
+    assert {name: size for name, size in sizes.items() if size > 64 * 1024} == {}
 
 
 def test_no_here_document_has_a_line_that_assembly_would_leave_out():

@@ -23,8 +23,8 @@ def test_library_is_included_once(load):
     assert text.endswith("\nstop_kubelet\n")
 
 
-def test_comments_and_functions_that_nothing_calls_are_left_out(load):
-    assert load("# Why.\na() { b; }\nb() (\n  :\n)\n\nc() { a; }\na\n") == "a() { b; }\nb() (\n  :\n)\na\n"
+def test_only_comments_and_blank_lines_are_left_out(load):
+    assert load("# Why.\na() { b; }\nb() (\n  :\n)\n\nc() { a; }\na\n") == "a() { b; }\nb() (\n  :\n)\nc() { a; }\na\n"
 
 
 def test_parameters_are_passed_in_the_order_of_the_script(load):

@@ -1,6 +1,7 @@
 # The raw facts from which `layout.py` works out where things are. They can also be read while the kubelet is stopped,
 # and while a run has moved the manifests aside.
 . ./cluster/facts/frame.sh
+. ./cluster/facts/manifest_values.sh
 . ./cluster/facts/services_unit.sh
 set -u
 # `describe UNIT FLAGS` prints the binary of a service, and those of its flags that match a pattern.
@@ -16,11 +17,9 @@ describe() {
 describe containerd 'c|config'
 describe kubelet 'config|kubeconfig|client-ca-file'
 config=$(printf '%s\n' "$flags" | sed -n 's/^config=//p' | tail -n 1)
-ask kubelet-ca grep -o -E 'clientCAFile"?: *[^ ,}]+' "${config:-/dev/null}"
+ask kubelet-config cat "${config:-/dev/null}"
 ask kubelet-env-files property kubelet EnvironmentFiles
-heading flags kube-apiserver
-cat /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/orchestrator-*/kube-apiserver.yaml 2> /dev/null |
-  grep -o -E -e '--(client-ca-file|kubelet-client-certificate)=[^ ,"'"'"']+' | cut -c 3- | body
+heading flags kube-apiserver; manifest_flags kube-apiserver | cut -c 3- | body
 ask default-ca readlink -e /etc/kubernetes/pki/ca.crt
 for name in kubectl kubeadm etcdctl etcdutl; do
   if found=$(command -v "$name"); then

@@ -1,18 +1,18 @@
 # Runs after: cluster/facts/with_packages.sh
 . ./cluster/facts/layout.sh
 . ./cluster/facts/node.sh
-. ./cluster/facts/data_of.sh
+. ./cluster/facts/manifest_values.sh
 set -u
 source=$ORCHESTRATOR_SOURCE_KIND
 describe_node
 for pid in $(pidof kube-proxy); do
   program=$(readlink "/proc/$pid/exe"); heading proxy "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
 done
-data=$(data_of /etc/kubernetes/manifests/etcd.yaml 2> /dev/null)
+data=$(manifest_value etcd data-dir)
 for place in / /var/lib/containerd /etc/kubernetes /etc/kubernetes/tmp /var/cache/apt/archives /var/cache/dnf; do
   if [ -d "$place" ]; then heading disk "$place"; df -P -B1 "$place" | tail -n 1 | body; fi
 done
-ask sizes du -s -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
+ask sizes du -s -D -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
 ask swap sh -c 'tail -n +2 /proc/swaps'
 ask cgroup stat -f -c %T /sys/fs/cgroup
 # Files whose contents the preflight checks read, as `HostFacts.files`.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from orchestrator.cluster.facts.kubeadm import STATIC
@@ -13,6 +13,21 @@ from orchestrator.shell import script
 #: The files that define static pods. With the argument `moved`, also those that were moved away by hand.
 HOST_MANIFESTS = define("manifests", script(__file__, "read_manifests.sh"), 30.0)
 KUBELET_DIRECTORY = "/etc/kubernetes/manifests"
+#: The variable that `manifest_values.sh` reads.
+VALUES = "ORCHESTRATOR_MANIFEST_VALUES"
+#: Precedes the name of a component whose manifest was moved by hand. `maintenance/etcd/manifests.sh` contains it.
+MOVED_PREFIX = "moved-by-hand/"
+#: The flags that scripts get. They become arguments of `env`, so none of them may hold a secret.
+_FLAGS = frozenset({
+    "advertise-address", "allow-privileged", "encryption-provider-config", "etcd-prefix", "etcd-servers",
+    "feature-gates", "runtime-config", "secure-port", "service-cluster-ip-range",
+})  # fmt: skip
+#: The same for flags that refer to a file. Scripts get the file's path on the host.
+_FILE_FLAGS = frozenset({
+    "cert-file", "client-ca-file", "etcd-cafile", "etcd-certfile", "etcd-keyfile", "key-file",
+    "kubelet-client-certificate", "peer-cert-file", "peer-key-file", "peer-trusted-ca-file",
+    "tls-cert-file", "trusted-ca-file",
+})  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +48,47 @@ class HostManifests:
         own = f"{KUBELET_DIRECTORY}/{component}.yaml"
         return tuple(each for each in self.pods if each.pod_name == component and each.path != own)
 
+    def script_values(self) -> str:
+        """Return the lines `COMPONENT KEY VALUE` for `manifest_values.sh`."""
+        lines = (" ".join(words) for component in STATIC for words in self._values(component) if words[2])
+        return "\n".join(line for line in lines if line.isprintable())
+
+    def _values(self, component: str) -> Iterator[tuple[str, str, str]]:
+        if manifest := self.of(component):
+            yield from ((component, key, value) for key, value in _values_of(manifest))
+        for each in (*self.pods, *self.aside):
+            if each.path.endswith(f"/{component}.yaml"):
+                yield component, "uid", str(each.metadata.get("uid") or "")
+                if component == "etcd":
+                    yield each.path, "data-dir", each.data_dir
+            elif each.pod_name.startswith(f"{component}-"):
+                yield component, "similar-pod", each.pod_name
+        for each in self.duplicates(component):
+            yield component, "duplicate", each.path
+        candidates = self.moved.get(component, ())
+        for each in candidates:
+            yield MOVED_PREFIX + component, "candidate", each.path
+        if len({each.text for each in candidates}) == 1:
+            yield from ((MOVED_PREFIX + component, key, value) for key, value in _values_of(candidates[0]))
+
+
+def _values_of(manifest: Manifest) -> Iterator[tuple[str, str]]:
+    yield "path", manifest.path
+    yield "image", manifest.image
+    yield "data-dir", manifest.data_dir
+    for name, value in manifest.flags:
+        if name in _FLAGS:
+            yield f"--{name}", value
+        elif name in _FILE_FLAGS:
+            yield f"--{name}", manifest.host_path(value) or value
+
 
 def parse_host_manifests(answer: str) -> HostManifests:
     """Parse the answer to HOST_MANIFESTS."""
     parts = sections(answer)
     moved = {}
     for component in STATIC:
-        candidates = map(_manifest, parts.get(f"moved-{component}", ()))
+        candidates = sorted(map(_manifest, parts.get(f"moved-{component}", ())), key=lambda each: each.path)
         # Source: kubeadm labels its static pods with `component`.
         moved[component] = tuple(each for each in candidates if each.labels.get("component") == component)
     return HostManifests(
@@ -47,6 +96,14 @@ def parse_host_manifests(answer: str) -> HostManifests:
         aside=tuple(map(_manifest, parts.get("aside", ()))),
         moved={component: files for component, files in moved.items() if files},
     )
+
+
+def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str, str]:
+    """Return the variables that a command needs from its host's manifests. `ask(*words)` runs HOST_MANIFESTS there."""
+    if not any(VALUES in word for word in argv):
+        return {}
+    answer = ask("moved") if any(MOVED_PREFIX in word for word in argv) else ask()
+    return {VALUES: parse_host_manifests(answer).script_values()}
 
 
 def _manifest(section: Section) -> Manifest:

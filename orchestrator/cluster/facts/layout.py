@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 from dataclasses import dataclass
 
+from orchestrator.cluster.facts.manifest import load_document, value_at
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.shell import script
 
@@ -83,7 +84,8 @@ def _certificate_directory(parts: Sections) -> str:
     kubelet = _flags(parts, "kubelet")
     if kubelet.get("kubeconfig") != _KUBEADM_KUBELET_CONF:
         return ""  # not set up by kubeadm: the directory of its CA can be any, such as /var/lib/kubelet
-    in_config = parts.text("kubelet-ca").partition(":")[2].strip(" \"'\r")
+    config = load_document(parts["kubelet-config"][0].text if "kubelet-config" in parts else "")
+    in_config = str(value_at(config, "authentication", "x509", "clientCAFile") or "")
     ca_file = kubelet.get("client-ca-file") or in_config
     # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`: `pki` is a link to the real directory. If it
     # leads elsewhere, the kubelet was given another CA for its clients, and kubeadm's files are in the default place.

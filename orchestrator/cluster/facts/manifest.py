@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import posixpath
 import re
@@ -39,7 +40,7 @@ class Manifest:
     @property
     def document(self) -> Mapping[str, Any]:
         """The parsed file. Manifests with the same text share it, so make a deep copy before you change it."""
-        return _load(self.text)
+        return load_document(self.text)
 
     @property
     def metadata(self) -> Mapping[str, Any]:
@@ -142,6 +143,33 @@ class Manifest:
         path = self.host_path(inner) if inner else self.host_volumes.get(_DATA_VOLUME, "")
         return posixpath.normpath(path) if path else ""
 
+    def with_data_dir(self, path: str) -> Manifest:
+        """Return etcd's manifest with another data directory, in its flag, its mount and its volume.
+
+        Raise ValueError unless these three have the same path, as in kubeadm's manifest.
+        """
+        # Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
+        old = self.data_dir
+        if self.flag("data-dir").rstrip("/") != old or (old, old) not in self.mounts:
+            raise ValueError("its --data-dir, volume mount and hostPath are not the same directory, as kubeadm's are")
+        document = copy.deepcopy(self.document)
+        container = document["spec"]["containers"][self.spec["containers"].index(self.container)]
+        for mount in _mappings(container["volumeMounts"]):
+            if str(mount.get("mountPath")).rstrip("/") == old:
+                volume = next(each for each in document["spec"]["volumes"] if each["name"] == mount["name"])
+                volume["hostPath"]["path"] = path
+                mount.update(mountPath=path)
+        mention = re.compile(rf"(?<![\w/.-]){re.escape(old)}/?(?![\w/.-])")
+        for key in {"command", "args"} & container.keys():
+            container[key] = [mention.sub(lambda _: path, str(word)) for word in _list(container[key])]
+        # Keep the operator's comments and formatting if a plain replacement has exactly this result.
+        edited = Manifest(self.path, mention.sub(lambda _: path, self.text))
+        if edited.document != document:
+            edited = Manifest(self.path, yaml.safe_dump(document))
+        if edited.data_dir != path:
+            raise ValueError("its data directory is set by a variable or a subPath")
+        return edited
+
 
 def parse_flags(words: Iterable[str]) -> tuple[tuple[str, str], ...]:
     """Return the name, without dashes, and the value of each flag, in order. A flag without a value is `true`."""
@@ -164,7 +192,8 @@ def parse_manifests(found: Iterable[Section]) -> dict[str, Manifest]:
 
 
 @lru_cache(maxsize=256)
-def _load(text: str) -> Mapping[str, Any]:
+def load_document(text: str) -> Mapping[str, Any]:
+    """Parse a file of YAML or JSON, or return an empty mapping if it is not valid. Do not change the result."""
     # Source: kubelet, `pkg/kubelet/config/common.go`, `tryDecodeSinglePod`: a file that begins with `{` is JSON. Of
     # several YAML documents, only the first counts.
     try:
@@ -177,6 +206,13 @@ def _load(text: str) -> Mapping[str, Any]:
         return {}
 
 
+def value_at(document: object, *keys: str) -> Any:
+    """Return the value at a path of keys in nested mappings; None if there is none."""
+    for key in keys:
+        document = _mapping(document).get(key)
+    return document
+
+
 def _mapping(value: object) -> Mapping[str, Any]:
     return value if isinstance(value, dict) else {}
 
@@ -185,5 +221,5 @@ def _list(value: object) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def _mappings(value: object) -> list[Mapping[str, Any]]:
+def _mappings(value: object) -> list[dict[str, Any]]:
     return [item for item in _list(value) if isinstance(item, dict)]

@@ -1,14 +1,15 @@
 # `describe_node` reports versions, manifests and processes. It sets `exe` to the binary of the running kubelet.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
+. ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/layout.sh
-. ./cluster/facts/stray_manifests.sh
+. ./cluster/facts/manifest_values.sh
 describe_node() {
   ask boot cat /proc/sys/kernel/random/boot_id
   ask left ls /var/lib/orchestrator
   ask os sh -c '. /etc/os-release; echo "$PRETTY_NAME"'
   ask architecture uname -m
-  ask server sed -n 's/^ *server: *//p' /etc/kubernetes/kubelet.conf
+  ask server kubeconfig_value /etc/kubernetes/kubelet.conf server
   ask kubeadm kubeadm version -o short
   ask kubelet kubelet --version
   pid=$(systemctl show kubelet --property=MainPID --value 2>/dev/null)
@@ -21,7 +22,7 @@ describe_node() {
   done
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
     [ -f "/etc/kubernetes/manifests/$name.yaml" ] || [ -z "$(services "$name")" ] || heading service "$name"
-    stray_manifests "$name" | while read -r file; do heading stray "$file"; done
+    manifest_values "$name" duplicate | while read -r file; do heading stray "$file"; done
     for pid in $(pids_of "$name"); do
       program=$(readlink "/proc/$pid/exe")
       heading component "$name" "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body

@@ -1,8 +1,7 @@
-# $1 etcd's current data directory; $2 the new one, or a manifest. Both may refer to the same directory.
+# $1 etcd's current data directory; $2 the new one. Both may refer to the same directory.
 . ./cluster/facts/frame.sh
-. ./cluster/facts/data_of.sh
 set -u
-case $2 in *.yaml) then=$(data_of "$2") ;; *) then=$2 ;; esac
+then=$2
 # shellcheck disable=SC3013  # dash, bash and busybox have -ef
 if [ -n "$then" ] && [ "$1" != "$then" ] && [ ! "$1" -ef "$then" ]; then
   heading other "$then"

@@ -9,6 +9,7 @@
 # unless the manifest has a UID, like a copy of `kubectl get -o yaml`. The UID of any other pod is a UUID, with dashes.
 # Source: kubelet, `BuildPodLogsDirectory`: `NAMESPACE_NAME_UID`; the name of a static pod ends with the node's name. A
 # process without such a directory counts as the cluster's own, so that no data is moved while its etcd runs.
+. ./cluster/facts/manifest_values.sh
 programs() {
   find /proc/[0-9]*/exe -maxdepth 0 '(' -lname "*/$1" -o -lname "*/$1 (deleted)" ')' 2> /dev/null |
     sed 's#.*/\([0-9]*\)/exe$#\1#' | sort -n
@@ -16,9 +17,7 @@ programs() {
 pids_of() (
   candidates=$(programs "$1")
   [ -n "$candidates" ] || exit 0
-  stated=$(cat "/etc/kubernetes/manifests/$1.yaml" /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null |
-    sed -n 's/^  uid: *//p')
-  others=$(sed -n "s/^  name: *\($1-[^ ]*\).*/\1/p" /etc/kubernetes/manifests/*.yaml 2> /dev/null) || true
+  stated=$(manifest_value "$1" uid) others=$(manifest_values "$1" similar-pod)
   for process in $candidates; do
     uid=$(sed -n -E 's#.*pod([0-9a-f]{8}[-_0-9a-f]{24,28})([./].*)?$#\1#p' "/proc/$process/cgroup" 2> /dev/null |
       sed 1q | tr _ -)

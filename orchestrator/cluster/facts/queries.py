@@ -52,5 +52,5 @@ REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
 KEPT = define("kept", script(__file__, "kept.sh"), 30.0)
 
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new
-#: directory or a manifest that contains it.
+#: one.
 OTHER_DATA = define("other-data", script(__file__, "other_data.sh"), 30.0)

@@ -4,7 +4,6 @@
 # Source: kubelet 1.36, `pkg/kubelet/config/file.go`: the kubelet reads each file whose name does not begin with a dot,
 # and no subdirectories. kubeadm keeps the manifests of earlier versions in /etc/kubernetes/tmp.
 . ./cluster/facts/frame.sh
-. ./cluster/facts/layout.sh
 . ./cluster/facts/places.sh
 set -u
 # `print_file SECTION PATH`. The limit is for archives and snapshots that were saved among the manifests.
@@ -14,8 +13,7 @@ print_file() {
 }
 for file in "$pods"/*; do print_file pod "$file"; done
 for file in /etc/kubernetes/orchestrator-*/*.yaml; do print_file aside "$file"; done
-# Only a kubeadm control plane node has this certificate.
-if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
+if [ "${1:-}" = moved ]; then
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
     [ ! -f "$pods/$name.yaml" ] || continue
     find /etc/kubernetes /root /home/* /opt /tmp /var/tmp -maxdepth 2 -type f -user "$(id -u)" ! -perm /022 \

@@ -5,6 +5,7 @@
 # Source: cgroups(7), systemd.service(5): the control group of a service's process is named after the unit.
 # Only binaries are asked for their version, because Kubespray's `etcd` may be a script that starts a container.
 . ./cluster/facts/frame.sh
+. ./cluster/facts/manifest_values.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/services_unit.sh
 set -u
@@ -83,5 +84,5 @@ for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet k
     [ -z "$pid" ] || process_words "$pid" 2> /dev/null | settings process
   done
 done
-ask servers sed -n 's/^.*--etcd-servers=\([^" ]*\).*/\1/p' /etc/kubernetes/manifests/kube-apiserver.yaml
+ask servers manifest_value kube-apiserver --etcd-servers
 exit 0

@@ -4,8 +4,8 @@
 . ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/services_unit.sh
 . ./cluster/facts/layout.sh
-address=$(sed -n 's/.*--advertise-address=//p' /etc/kubernetes/manifests/kube-apiserver.yaml 2> /dev/null) || true
-port=$(sed -n 's/.*--secure-port=//p' /etc/kubernetes/manifests/kube-apiserver.yaml 2> /dev/null) || true
+. ./cluster/facts/manifest_values.sh
+address=$(manifest_value kube-apiserver --advertise-address) port=$(manifest_value kube-apiserver --secure-port)
 api_config=/etc/kubernetes/admin.conf api_name='' api_url='' api_error=''
 api_kubectl=$(command -v kubectl) || true
 if [ -n "$address" ]; then

@@ -1,9 +1,10 @@
-# `flush_moves` syncs the directories in which etcd's data and manifests were renamed.
+# `flush_moves DIRECTORY…` syncs these directories, their parents, and the directory of the manifests, after renames.
 # Source: sync(2): a plain `sync` also waits for network file systems, whose server may be down in a disaster.
-. ./maintenance/components/etcd_data.sh
 flush_moves() (
-  for directory in "$before" "$after" "$raw" "$data" "$(dirname -- "$data")" "$target" \
-    ${target:+"$(dirname -- "$target")"} "$aside" /etc/kubernetes; do
+  for directory; do
+    [ -n "$directory" ] || continue
     [ ! -d "$directory" ] || sync -d -- "$directory"
+    [ ! -d "${directory%/*}/" ] || sync -d -- "${directory%/*}/"
   done
+  [ ! -d /etc/kubernetes ] || sync -d /etc/kubernetes
 )

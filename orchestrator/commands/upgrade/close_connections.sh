@@ -1,5 +1,6 @@
 # Close connections to servers that are shutting down on this node, so that their clients reconnect. See
 # docs/dev/decisions/0008.
+. ./cluster/facts/manifest_values.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/sockets.sh
 
@@ -42,7 +43,7 @@ closing=
 start_closing() {
   manifest=/etc/kubernetes/manifests/kube-apiserver.yaml
   if [ ! -f "$manifest" ] || ! command -v ss > /dev/null; then return 0; fi
-  port=$(sed -n 's/.*--secure-port=//p' "$manifest"); port=${port:-6443}
+  port=$(manifest_value kube-apiserver --secure-port); port=${port:-6443}
   close_connections & closing=$!
 }
 stop_closing() {

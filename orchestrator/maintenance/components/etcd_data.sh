@@ -1,17 +1,8 @@
-# Functions that move etcd's data, after `find_etcd_places`. With a new data directory, the old data stays in place, and
-# the manifest gets the new path: in the three lines that kubeadm generates from its `dataDir`, and nowhere else.
-# Source: kubeadm 1.36 and 1.37, `phases/etcd/local.go`, `GetEtcdPodSpec`.
+# Functions that move etcd's data. They use the variables that etcd_places.sh lists.
+# shellcheck disable=SC2154
 . ./maintenance/components/etcd_places.sh
 . ./maintenance/components/kubelet.sh
-with_new_directory() {
-  awk -v old="$data" -v new="$target" '
-    { text = $0; sub(/^ *(- )?/, "", text); lead = substr($0, 1, length($0) - length(text)); key = "" }
-    text == "--data-dir=" old { key = "--data-dir=" }
-    text == "mountPath: " old || text == "path: " old { key = substr(text, 1, length(text) - length(old)) }
-    key != "" { print lead key new; found++; next }
-    { print }
-    END { exit found != 3 }' "$1"
-}
+. ./maintenance/components/require_etcd_data.sh
 require_stopped() {
   for each in "$@"; do ! alive "$each" || { echo "$each is still running" >&2; exit 6; }; done
   for each in "$data" "$target"; do
@@ -34,6 +25,12 @@ hand_over() {
   user=$(property "$(unit_of etcd)" User) group=$(property "$(unit_of etcd)" Group)
   number=$(id -u -- "${user:-root}" 2> /dev/null) || return 0
   [ "$number" = 0 ] || [ "$number" = "$(stat -c %u -- "$1")" ] || chown -R -- "$user:${group:-$(id -g -- "$user")}" "$1"
+}
+# `member` is deleted last, so that a deletion that was interrupted passes the check again.
+delete_etcd_data() {
+  require_etcd_data "$1"
+  [ ! -d "$1" ] || find "$1" -mindepth 1 -maxdepth 1 ! -name 'member*' -exec rm -rf -- '{}' +
+  if [ "$1" = "$data" ] && is_mount_point; then rm -rf -- "$1"/member*; else rm -rf -- "$1"; fi
 }
 make_parent() (umask 022; mkdir -p -- "$(dirname -- "$data")")
 move_entries() { entries "$1" | while read -r each; do mv -- "$each" "$2/"; done; }

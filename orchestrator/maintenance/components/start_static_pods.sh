@@ -1,4 +1,4 @@
-# $1 … the components to start
+# Start the components in `names`.
 # A kubelet that has started the same static pod several times in ten minutes waits up to five minutes before the next
 # start. If its log says so, it is restarted, which clears that; containers keep running. Source: kubelet 1.37,
 # `doBackOff`, by the pod's UID, which is the hash of its manifest; seen after a dozen restores in a row.
@@ -7,7 +7,9 @@
 . ./maintenance/health/kubelet_access.sh
 . ./cluster/facts/pod_logs.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 units=$4
+shift 4
+aside=$(aside_path "$plan")
 for name in "$@"; do
   if ! static_among "$name"; then release "$name"
   elif [ ! -f "$pods/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi

@@ -1,5 +1,6 @@
-# Takes the arguments of `find_etcd_places`.
+# etcd_places.sh describes the arguments.
 . ./maintenance/components/static_pod_state.sh
 set -u
-find_etcd_places "$1" "$2" "${3:-}" "${4:-}"
+# A control plane node may have no etcd member.
+plan=$1 data=${2:-/nonexistent} target=${3:-} units=${4:-}
 describe_static_pods

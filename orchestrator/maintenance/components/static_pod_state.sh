@@ -1,12 +1,21 @@
-# `describe_static_pods` reports the components and etcd's data, after `find_etcd_places`. A service that systemd may
-# start counts as a manifest, and one that is kept down as a manifest that was moved aside.
+# `describe_static_pods` reports the components and etcd's data, with the variables that etcd_places.sh lists. A service
+# that systemd may start counts as a manifest, and one that is kept down as a manifest that was moved aside.
+# shellcheck disable=SC2154
 # A component counts as running while it has a process: an API server closes its port half a minute before it exits.
 . ./cluster/facts/frame.sh
-. ./cluster/facts/data_of.sh
+. ./cluster/facts/manifest_values.sh
 . ./cluster/facts/processes.sh
 . ./maintenance/components/etcd_places.sh
 old() { heading before "$1"; du -s -B1 "$1" 2> /dev/null | cut -f1 | body; }
 describe_static_pods() {
+  aside=$(aside_path "$plan") || exit
+  old_manifest=$(old_manifest_path) || exit
+  old_data=$(old_data_path) || exit
+  staged_data=$(staged_data_path) || exit
+  bumped_copy=$(bumped_copy_path) || exit
+  discarded_data=$(discarded_data_path) || exit
+  original_data=$(original_data_path) || exit
+  deletion_mark=$(deletion_mark_path) || exit
   ask manifests sh -c 'cd "$1" && ls ./*.yaml' sh "$pods"
   ask aside sh -c 'cd "$1" && ls ./*.yaml' sh "$aside"
   kubelet=
@@ -23,20 +32,24 @@ describe_static_pods() {
   done
   [ -z "$kubelet" ] || systemctl is-active --quiet kubelet || heading halted
   if [ -n "$target" ]; then
-    [ ! -e "$kept" ] || old "$data"
+    [ ! -e "$old_manifest" ] || old "$data"
     [ ! -e "$target" ] || heading occupied
-  elif [ -e "$before" ]; then
-    old "$before"
+  elif [ -e "$old_data" ]; then
+    old "$old_data"
   fi
-  [ ! -e "$stage" ] || heading beside
-  [ ! -e "$stage/ready" ] || heading staged
-  [ ! -e "$back/ready" ] || heading raised
-  if [ -e "$after" ] || [ -e "$raw" ]; then heading released; fi
-  [ ! -e "$gone" ] || heading forgotten
+  [ ! -e "$staged_data" ] || heading beside
+  [ ! -e "$staged_data/ready" ] || heading staged
+  [ ! -e "$bumped_copy/ready" ] || heading raised
+  if [ -e "$discarded_data" ] || [ -e "$original_data" ]; then heading released; fi
+  [ ! -e "$deletion_mark" ] || heading forgotten
   [ ! -e "${target:-$data}/member" ] || heading member
   static_among etcd || heading pointed
+  wanted=$(readlink -m -- "${target:-$data}")
   for file in "$pods/etcd.yaml" "$aside/etcd.yaml"; do
-    [ ! -f "$file" ] || if [ "$(data_of "$file")" = "${target:-$data}" ]; then heading pointed; else heading elsewhere; fi
+    [ -f "$file" ] || continue
+    directory=$(manifest_value "$file" data-dir)
+    if [ -n "$directory" ] && [ "$(readlink -m -- "$directory")" = "$wanted" ]; then heading pointed
+    else heading elsewhere; fi
   done
   heading end
 }

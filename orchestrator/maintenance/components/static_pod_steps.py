@@ -43,13 +43,14 @@ class ControlPlane:
     name: str  # the node's name
     member: str  # the member's name
     peer: str  # the member's peer URL
-    data: str  # the data directory on the host
+    data: str  # the data directory on the host, with symlinks resolved
     address: str = ""  # where the host is, for a resume while the API server is down
     provider: str = ""
     #: This host's API server is up. So the kubelet has read its pods, and stops static pods itself.
     api_serves: bool = False
     components: tuple[str, ...] = ("etcd", *SERVERS)  # without etcd, `member`, `peer` and `data` are ""
     units: tuple[str, ...] = ()  # as in `HostParams`
+    link: str = ""  # the data directory in etcd.yaml, if it leads to `data` through a symlink
 
 
 class HostParams(StepParams, frozen=True, kw_only=True):

@@ -48,7 +48,7 @@ def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
 def find_other_data(reader: ClusterReader, host: HostFacts, then: str) -> OtherData | None:
     """Return the data on which a new manifest would start etcd, if that is not its current data.
 
-    `then` is the data directory in the new manifest, or the path of that manifest.
+    `then` is the data directory in the new manifest.
     """
     now = host.manifests["etcd"].data_dir if "etcd" in host.manifests else ""
     if not now or not then or now == then:

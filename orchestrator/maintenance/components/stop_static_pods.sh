@@ -1,12 +1,13 @@
-# $1 what stops the processes of static pods: `kubelet`, or `hand`; $2 … names of components
+# Stop the components in `names`. `who` stops the processes of static pods: `kubelet`, or `hand`.
 # etcd's data is about to be replaced, so the components get only a short grace period.
 # If etcd is a static pod here, the kubelet is started again when etcd has stopped, too, which is the next step.
 # Parameters: plan data target units who names...
 . ./maintenance/components/etcd_data.sh
 . ./maintenance/components/stop.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
-who=$1; shift
+plan=$1 units=$4 who=$5
+shift 5
+aside=$(aside_path "$plan")
 if static_among "$@"; then
   # shellcheck disable=SC2174  # the parent directory exists
   mkdir -p -m 700 "$aside"

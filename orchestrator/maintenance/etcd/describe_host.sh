@@ -1,15 +1,14 @@
 # Describe the member on this host: how it was started, where its data is, and its metrics.
 # With `moved` as $1, also report manifests that are missing from the kubelet's directory, and where they are. If a
 # component has exactly one such manifest, describe the host as if that manifest were in place.
-# Source: proc(5); etcd also reads flags from variables such as ETCD_NAME; the hostPath of `etcd-data` is the
-# directory mounted at --data-dir. kubeadm exposes etcd's metrics as plain HTTP on loopback.
+# Source: proc(5); etcd also reads flags from variables such as ETCD_NAME. kubeadm exposes
+# etcd's metrics as plain HTTP on loopback.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
-. ./cluster/facts/data_of.sh
 . ./cluster/facts/places.sh
 . ./maintenance/etcd/etcdctl.sh
 . ./cluster/facts/layout.sh
-. ./cluster/facts/stray_manifests.sh
+. ./cluster/facts/manifest_values.sh
 . ./maintenance/etcd/manifests.sh
 . ./maintenance/etcd/units.sh
 set -u
@@ -17,12 +16,11 @@ etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=
 is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }
 stopped_by_hand=
 report_absent() { stopped_by_hand=yes; heading absent "$1"; moved_manifests "$1" | body; }
-# Only a kubeadm control plane node has this certificate.
-if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
+if [ "${1:-}" = moved ] && is_kubeadm_node; then
   if is_absent kube-apiserver; then
     report_absent kube-apiserver
     server_manifest=$(manifest_of kube-apiserver)
-    servers=$(sed -n 's/^ *- "\{0,1\}--etcd-servers=\([^" ]*\).*/\1/p' "$server_manifest" 2> /dev/null)
+    servers=$(value_in_manifest_of kube-apiserver --etcd-servers)
   fi
   if [ ! -f "$etcd_manifest" ] && [ -z "$service" ] && [ -f "$pki/etcd/server.crt" ] &&
     echo "$servers" | loopback | grep -q -F //127.0.0.1; then
@@ -36,7 +34,7 @@ if [ "${1:-}" = moved ] && [ -f "$pki/apiserver.crt" ]; then
 fi
 if [ -f "$etcd_manifest" ]; then heading manifest "$pods/etcd.yaml"; body < "$etcd_manifest"; fi
 for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  stray_manifests "$name" | while read -r file; do heading copy "$name" "$file"; done
+  manifest_values "$name" duplicate | while read -r file; do heading copy "$name" "$file"; done
 done
 unit() { heading unit "$1" "$2"; holds "$2" | body; }
 ask servers echo "$servers"
@@ -53,12 +51,13 @@ elif ! static kube-apiserver; then
   [ -f "$authority" ] || authority=$(server client-ca-file)
 fi
 ask authority sha256sum "$authority"
-cert=$(sed -n 's/^.*--cert-file=//p' "$etcd_manifest" 2> /dev/null)
+etcd_setting() { [ ! -f "$etcd_manifest" ] || value_in_manifest_of etcd "$1"; }
+cert=$(etcd_setting --cert-file)
 [ -n "$cert" ] || cert=$(flag cert-file)
 ask certificate cat "${cert:-$pki/etcd/server.crt}"
 # Source: kubeadm's preflight requires `ip`.
 ask addresses ip -o address
-data=$(data_of "$etcd_manifest" 2> /dev/null)
+data=$(etcd_setting data-dir)
 compiled() { [ "$(dd if="$(command -v "$1")" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
 metrics() {
   for url in $(flag listen-metrics-urls | tr , ' '); do
@@ -78,7 +77,7 @@ if [ -n "$service" ]; then
   if [ -z "$settings" ] && joins_by_flags; then
     case $(program_of "$service") in etcd | */etcd) compiled "$(program_of "$service")" ;; *) false ;; esac || heading wrapped
   fi
-  # Source: etcd's default is NAME.etcd in its working directory. A restore renames the directory, not a link to it.
+  # Source: etcd's default is NAME.etcd in its working directory.
   data=$(flag data-dir); [ -n "$data" ] || data=$(flag name | grep . || echo default).etcd
   case $data in /*) ;; *) data=$(property "$service" WorkingDirectory | sed 's/^[-!]*//')/$data ;; esac
   data=$(readlink -m -- "$data"); heading directory "$data"
@@ -103,13 +102,17 @@ if [ -n "$pid" ]; then
   ask cgroup cat "/proc/$pid/cgroup"
   if [ -n "$service" ]; then ask version "/proc/$pid/exe" --version
   else ask version "/proc/$pid/root$(readlink "/proc/$pid/exe")" --version; fi
-  [ -n "$data" ] || data=$(flag data-dir)
+  # The flag of a static pod is a path in its container.
+  [ -n "$data" ] || [ -f "$etcd_manifest" ] || data=$(flag data-dir)
   ask status etcdctl endpoint status
   ask health etcdctl endpoint health
   heading metrics
   metrics 2> /dev/null | grep -E '^etcd_disk_(wal_fsync|backend_(commit|defrag))_duration_seconds_(sum|count)' | body
 fi
 if [ -n "$data" ] && [ -d "$data" ]; then
+  # A restore renames the directory, not a link to it.
+  data=$(readlink -m -- "$data")
+  ask entries ls "$data"
   heading data "$data"
   {
     stat -c '%u %g %a' "$data"

@@ -1,17 +1,13 @@
 # Report the tool that would restore a snapshot on this host. An image is mounted read-only, and only for a moment.
-# $1 the image of the etcd that will run on the data, or the path of its manifest. Omit it for this host's member; the
-# test restore then also needs that member's etcd and etcdctl.
+# $1 the image of the etcd that will run on the data. Omit it for this host's member; the test restore then also
+# needs that member's etcd and etcdctl.
 # Runs after: maintenance/etcd/with_member.sh
 . ./at_exit.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/member_tools.sh
 set -u
 at_exit unmount_images
-case ${1:-} in
-  "") image=$(member_image) ;;
-  /*) image=$(image_in "$1") ;;
-  *) image=$1 ;;
-esac
+image=${1:-$(member_image)}
 if [ -n "${1:-}" ]; then
   find_restore_tool_of "$image"
 else

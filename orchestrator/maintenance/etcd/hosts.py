@@ -39,12 +39,20 @@ _LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
 class Place:
     """A member's data directory."""
 
-    path: str  # the path on the host, not the one in the container
+    path: str  # the path on the host, not the one in the container, with symlinks resolved
     owner: str  # `uid:gid`
     mode: str  # octal digits
     mount: bool  # the directory is a mount point, so it cannot be renamed
     disk: Disk
     size_bytes: int
+    entries: tuple[str, ...] = ()  # the names in it, except hidden ones
+
+    @property
+    def foreign_entries(self) -> tuple[str, ...]:
+        """What the directory contains instead of etcd's data. `require_etcd_data.sh` applies the same rule."""
+        if any(name.startswith("member") for name in self.entries):
+            return ()
+        return tuple(name for name in self.entries if name != "lost+found")
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,7 +283,7 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         servers=text("servers"),
         kubernetes=server.version if server else parse(text("release").rpartition(" ")[2]),
         ca_sha256=(text("authority").split() or [""])[0],
-        place=_place(parts["data"][0]) if "data" in parts else None,
+        place=_place(parts["data"][0], text("entries")) if "data" in parts else None,
         health="not running",
         copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
         absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
@@ -354,6 +362,16 @@ def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
     return tuple(MovedManifest(section.words[0], *line.split()) for line in section.text.splitlines())
 
 
+def refuse_foreign_data(host: EtcdHost) -> None:
+    """Refuse to move a data directory that contains something other than etcd's data."""
+    if host.place and (entries := host.place.foreign_entries):
+        raise Refused(
+            f"{host.node}: {host.place.path} does not look like etcd's data directory: it contains "
+            f"{names(entries, 3)}, but no member directory",
+            remedy=f"correct the data directory in {host.settings} on {host.node}, or move these files out of it",
+        )
+
+
 def refuse_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start with new data."""
     node, service = host.node, host.service
@@ -423,7 +441,7 @@ def _mean(metrics: Mapping[str, float], name: str) -> float | None:
     return metrics.get(f"{name}_sum", 0.0) / count if count else None
 
 
-def _place(section: Section) -> Place | None:
+def _place(section: Section, entries: str) -> Place | None:
     """Parse the lines `uid gid mode`, `yes` for a mount point, a line of df, and the disk usage."""
     lines = section.text.splitlines()
     if len(lines) < 4:
@@ -437,4 +455,5 @@ def _place(section: Section) -> Place | None:
         mount=lines[1] == "yes",
         disk=Disk(mount, int(size), int(free)),
         size_bytes=int(lines[3]),
+        entries=tuple(entries.splitlines()),
     )

@@ -2,14 +2,14 @@
 # respond. The quota comes from the flags, because etcd 3.5 does not report it.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
+. ./cluster/facts/manifest_values.sh
 . ./maintenance/etcd/embedded_settings.sh
 . ./maintenance/etcd/member.sh
 . ./maintenance/etcd/ask_members.sh
 set -u
 if has_embedded_etcd; then heading embedded; exit 0; fi
-here='--etcd-servers=https://\(127\.0\.0\.1\|localhost\|\[::1\]\):'
 if [ -n "$service" ] || [ -f /etc/kubernetes/manifests/etcd.yaml ] ||
-  grep -q -s -e "$here" /etc/kubernetes/manifests/kube-apiserver.yaml
+  manifest_value kube-apiserver --etcd-servers | grep -q -E '^https://(127\.0\.0\.1|localhost|\[::1\]):'
 then heading stacked; fi
 [ -n "$pid" ] || exit 0
 ask quota flag quota-backend-bytes

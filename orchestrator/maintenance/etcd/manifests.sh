@@ -1,23 +1,21 @@
-# Find the manifests of the control plane's static pods, even while they are out of the kubelet's directory.
-# `manifest_of NAME` prints the path, if there is a single one. `image_in FILE` prints the image of a manifest.
-# `moved_manifests NAME` prints `SHA256 PATH` for each distinct manifest in the places where people move it to stop a
-# component. The kubelet runs a manifest as root, so a file that another user could have written does not count.
-# Source: kubeadm labels its static pods with `component`, and keeps the manifests of earlier versions in
-# /etc/kubernetes/tmp. The kubelet ignores files whose names start with a dot.
+# Find the manifests of the control plane's static pods, even if somebody has moved them away to stop a component.
+# `manifest_of NAME` prints the path, if there is a single one. `value_in_manifest_of NAME KEY` prints one of its values.
+# `moved_manifests NAME` prints `SHA256 PATH` for each distinct manifest that is not in the kubelet's directory.
 . ./cluster/facts/layout.sh
+. ./cluster/facts/manifest_values.sh
+# A script that contains this prefix also gets the values of manifests that were moved by hand.
+moved_prefix=moved-by-hand/
+# Only a kubeadm control plane node has this certificate. Elsewhere, a file with a manifest's name means nothing.
+is_kubeadm_node() { [ -f "$pki/apiserver.crt" ]; }
 moved_manifests() {
-  [ -f "$pki/apiserver.crt" ] || return 0
+  is_kubeadm_node || return 0
   # The copy from an unfinished run takes precedence over an identical one made by the operator.
   sha256sum /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null && return 0
-  find /etc/kubernetes /root /home/* /opt /tmp /var/tmp -maxdepth 2 -type f -user "$(id -u)" ! -perm /022 \
-    '(' -name "$1.yaml*" -o -name ".$1.yaml*" ')' ! -path '/etc/kubernetes/tmp/*' \
-    ! -path '/etc/kubernetes/etcd.yaml.*-restore-*' ! -path '*[[:space:]]*' \
-    -exec grep -q -x "    component: $1" '{}' ';' -exec sha256sum '{}' ';' 2> /dev/null | sort | uniq -w 64
+  manifest_values "$moved_prefix$1" candidate | xargs -r sha256sum | sort | uniq -w 64
 }
-manifest_of() (
-  for file in "/etc/kubernetes/manifests/$1.yaml" /etc/kubernetes/orchestrator-*/"$1.yaml"; do
-    if [ -f "$file" ]; then echo "$file"; exit; fi
-  done
-  moved_manifests "$1" | awk '{ path = $2 } END { if (NR == 1) print path }'
-)
-image_in() { sed -n 's/^ *\(- \)\{0,1\}image: *//p' "$1" 2> /dev/null | sed 1q | tr -d "\"'"; }
+# `known_as NAME` prints the name under which manifest_values.sh has the component.
+known_as() {
+  if [ -z "$(manifest_value "$1" path)" ] && is_kubeadm_node; then echo "$moved_prefix$1"; else echo "$1"; fi
+}
+value_in_manifest_of() { manifest_value "$(known_as "$1")" "$2"; }
+manifest_of() { value_in_manifest_of "$1" path; }

@@ -7,7 +7,7 @@ mount_member_image() {
   [ -z "$root$service" ] || return 0
   mount_of etcd; root=$mount
 }
-member_image() { [ -n "$service" ] || image_in "$(manifest_of etcd)"; }
+member_image() { [ -n "$service" ] || value_in_manifest_of etcd image; }
 find_member_restore_tool() {
   if [ -n "$service" ]; then find_restore_tool "" "$home" "$root/usr/local/bin"
   else find_restore_tool "$(member_image)" ${root:+"$root/usr/local/bin" "$root/usr/bin" "$root/bin"}; fi

@@ -3,7 +3,7 @@
 # Source: ctr(8), `images mount`: read-only; only `unmount --rm` also removes the snapshot behind the mount.
 . ./maintenance/etcd/manifests.sh
 mounted='' mount=''
-mount_of() { mount_image "$(image_in "$(manifest_of "$1")")"; }
+mount_of() { mount_image "$(value_in_manifest_of "$1" image)"; }
 mount_image() {
   mount=
   place=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || return 0

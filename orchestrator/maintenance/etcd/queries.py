@@ -15,7 +15,7 @@ ETCD_ELSEWHERE = define("etcd-elsewhere", script(__file__, "list_external_member
 #: manifests that were moved out of the kubelet's directory.
 ETCD_HOST = define("etcd-host", script(__file__, "describe_host.sh"), 60.0)
 
-#: The tool that would restore a snapshot. Takes an etcd image or manifest path, or nothing for the host's member.
+#: The tool that would restore a snapshot. Takes an etcd image, or nothing for the host's member.
 RESTORE_TOOL = define("restore-tool", script(__file__, "describe_restore_tool.sh"), 300.0)
 
 #: Every key of etcd with its revisions, without values. No arguments.

@@ -23,7 +23,7 @@ def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
 
 
 def require_for_image(reader: ClusterReader, node: str, image: str) -> None:
-    """Raise Refused unless the node can restore data for another etcd. `image` may be the path of its manifest."""
+    """Raise Refused unless the node can restore data for another etcd."""
     _require(node, reader.ask(node, RESTORE_TOOL, image))
 
 

@@ -3,6 +3,7 @@
 # The member is the static pod's process. If there is no such process and no manifest, it is the service that this
 # host's API server lists in `--etcd-servers`; without an API server, the service on etcd's default port is preferred.
 # An application may also run an etcd here, and Kubespray runs a second one for events.
+. ./cluster/facts/manifest_values.sh
 . ./maintenance/etcd/member.sh
 . ./maintenance/etcd/units.sh
 set -u
@@ -12,9 +13,7 @@ use_process() {
   settings=$(given config-file)
 }
 find_server_words() (
-  if static kube-apiserver; then
-    cat /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/orchestrator-*/kube-apiserver.yaml 2> /dev/null |
-      sed -n 's/^ *- "\{0,1\}\(--[^" ]*\)"\{0,1\} *$/\1/p'
+  if static kube-apiserver; then manifest_flags kube-apiserver
   elif process=$(serving_process) && [ -n "$process" ]; then lines_of "$process" cmdline
   else for found in $(units_of kube-apiserver | sed 1q); do
     program_of "$found"; unit_words "$found" | sed -n 's/^arg //p'

@@ -8,6 +8,7 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.transport.detached import Unit, run_detached
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
+from tests.fakes.static_pods import static_pod
 
 #: Units are stopped. `systemctl show --property=… -- UNIT` prints lines of the file `UNIT`.
 SYSTEMCTL = """
@@ -71,7 +72,9 @@ def test_stopped_worker_shows_its_files_in_its_units(host):
 
 @pytest.mark.parametrize("directory", ["manifests", "orchestrator-restore-1"])
 def test_certificate_directory_comes_from_api_server_manifest_even_if_moved_aside(host, directory):
-    host.write(f"etc/kubernetes/{directory}/kube-apiserver.yaml", '    - "--client-ca-file=/srv/certs/ca.crt"\n')
+    host.write(
+        f"etc/kubernetes/{directory}/kube-apiserver.yaml", static_pod("server", "--client-ca-file=/srv/certs/ca.crt")
+    )
 
     assert host.layout().pki == "/srv/certs"
 

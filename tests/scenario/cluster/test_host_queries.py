@@ -16,7 +16,6 @@ from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes import apt_scripts, scripts
-from tests.fakes.controlplanehost import MANIFEST
 from tests.fakes.openpgp import Signer
 from tests.fakes.shellhost import ShellHost
 
@@ -64,15 +63,13 @@ def with_data(host, name, text="data"):
 def test_other_etcd_data_directory_is_reported_with_its_date(host):
     now, then = with_data(host, "now"), with_data(host, "then")
     (host.root / "same").symlink_to(now)
-    host.write("/kept.yaml", MANIFEST.format(data=then, pki="/pki"))
 
     answers = [
-        parse_other_data(host.do(queries.OTHER_DATA.script, now, new), now)
-        for new in (then, "/kept.yaml", "/same", "/none", now)
+        parse_other_data(host.do(queries.OTHER_DATA.script, now, new), now) for new in (then, "/same", "/none", now)
     ]
 
     told = OtherData(now, then, "2026-05-28 20:26 UTC")
-    assert answers == [told, told, None, OtherData(now, "/none", ""), None]
+    assert answers == [told, None, OtherData(now, "/none", ""), None]
 
 
 @pytest.mark.parametrize("new", ["old/restored", "new"])

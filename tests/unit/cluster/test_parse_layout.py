@@ -26,7 +26,7 @@ def test_bare_host_has_the_defaults_and_no_binaries():
             ),
             "/srv/pki",
         ),
-        (f'{KUBEADM_KUBELET}@@kubelet-ca\n clientCAFile": "/srv/pki/ca.crt"\n', "/srv/pki"),
+        (KUBEADM_KUBELET + "@@kubelet-config\n authentication: {x509: {clientCAFile: '/srv/pki/ca.crt'}}", "/srv/pki"),
         (f"{KUBEADM_KUBELET} client-ca-file=/srv/ssl/ca.crt\n@@default-ca\n /srv/ssl/ca.crt\n", "/srv/ssl"),
         (f"{KUBEADM_KUBELET} client-ca-file=ca.crt\n", "/etc/kubernetes/pki"),
         ("@@flags kubelet\n kubeconfig=/k\n client-ca-file=/var/lib/kubelet/ca.crt\n", "/etc/kubernetes/pki"),

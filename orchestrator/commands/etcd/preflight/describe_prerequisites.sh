@@ -16,8 +16,9 @@ if [ -f "$api_config" ]; then
 else
   heading no-kubeconfig "${api_config:-/etc/kubernetes/admin.conf}"
 fi
-for file in $(sed -n -E 's/^ *- "?--(tls-cert-file|etcd-certfile)=([^" ]*).*/\2/p' "$(manifest_of kube-apiserver)" \
-  2> /dev/null); do
+for flag in --tls-cert-file --etcd-certfile; do
+  file=$(value_in_manifest_of kube-apiserver "$flag")
+  [ -n "$file" ] || continue
   heading certificate "$file"
   sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$file" 2> /dev/null | body
 done

@@ -14,7 +14,7 @@ require_own "$mark"
 # shellcheck disable=SC2174  # the mode is for the data directory's parent only
 mkdir -p -m 755 -- "$(dirname -- "$data")"
 at_exit unmount_images
-find_restore_tool "$(image_in "$(manifest_of etcd)")" "$here/files/tools"
+find_restore_tool "$(manifest_value etcd image)" "$here/files/tools"
 require_restore_tool
 restore_snapshot "$restore_tool" "$stage" "$here/snapshot.db" "$@"
 ! command -v restorecon > /dev/null || restorecon -R "$stage"

@@ -1,6 +1,7 @@
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1
+aside=$(aside_path "$plan")
 [ -e "$aside/etcd.before" ] || cp -p -- "$aside/etcd.yaml" "$aside/etcd.before"
 sync -d -- "$aside/etcd.before" "$aside"

@@ -1,6 +1,11 @@
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
-rm -rf -- "$before" "$before".[0-9]*; rm -f -- "$aside/etcd.before"
+plan=$1 data=$2 target=$3 units=$4
+aside=$(aside_path "$plan")
+old_data=$(old_data_path)
+for directory in "$old_data" "$old_data".[0-9]*; do
+  delete_etcd_data "$directory"
+done
+rm -f -- "$aside/etcd.before"
 rmdir -- "$aside" 2> /dev/null || true

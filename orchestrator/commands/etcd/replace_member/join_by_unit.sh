@@ -1,4 +1,4 @@
-# $1 all members, as for --initial-cluster
+# `cluster` lists all members, as for --initial-cluster.
 # A drop-in makes etcd's service join them. The unit and its settings stay as they are: configuration management may own
 # them, and etcd reads these two settings only while it has no data.
 # Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
@@ -9,9 +9,8 @@
 . ./maintenance/etcd/member.sh
 . ./commands/etcd/replace_member/join_files.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 units=$4 cluster=$5
 find_join_files
-cluster=$1
 [ "$service" = "$(unit_of etcd)" ] || { echo "$(unit_of etcd) no longer starts the cluster's etcd" >&2; exit 8; }
 rm -f -- "$join.members" "$join.conf"; systemctl daemon-reload
 arguments=$(unit_words "$service" | sed -n 's/^arg //p')

@@ -2,14 +2,16 @@
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 data=$2 target=$3 units=$4
+aside=$(aside_path "$plan")
+old_data=$(old_data_path)
 require_stopped etcd
-if [ -e "$before" ]; then
-  if [ -z "$inside" ]; then
+if [ -e "$old_data" ]; then
+  if ! is_mount_point; then
     [ ! -e "$data" ] || rmdir -- "$data"
-    mv -- "$before" "$data"
+    mv -- "$old_data" "$data"
   else
-    rm -f -- "$before/moved"; move_entries "$before" "$data"; rmdir -- "$before"
+    rm -f -- "$old_data/moved"; move_entries "$old_data" "$data"; rmdir -- "$old_data"
   fi
 fi
-flush_moves
+flush_moves "$data" "$target" "$old_data" "$aside"

@@ -2,7 +2,7 @@
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/replace_member/join_files.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+units=$4
 find_join_files
 rm -f -- "$join.conf" "$join.new" "$join.env" "$join.yaml"
 systemctl daemon-reload

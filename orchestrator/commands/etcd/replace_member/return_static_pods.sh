@@ -1,8 +1,10 @@
-# $1 … names of components
+# Let the components in `names` start again, without waiting for them.
 # Parameters: plan data target units names...
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 units=$4
+shift 4
+aside=$(aside_path "$plan")
 for name in "$@"; do
   if ! static_among "$name"; then release "$name"
   elif [ -f "$aside/$name.yaml" ]; then mv -- "$aside/$name.yaml" "$pods/$name.yaml"; fi

@@ -4,18 +4,23 @@
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 data=$2 target=$3 units=$4
+old_data=$(old_data_path)
 require_stopped etcd
-target=$before n=0
-while [ -e "$target" ] && { [ -z "$inside" ] || [ -e "$target/moved" ]; }; do n=$((n + 1)); target=$before.$n; done
-if [ -n "$inside" ]; then
-  mkdir -p "$target"; move_entries "$data" "$target"; : > "$target/moved"
+destination=$old_data n=0
+while [ -e "$destination" ] && { ! is_mount_point || [ -e "$destination/moved" ]; }; do
+  n=$((n + 1)); destination=$old_data.$n
+done
+# A move that was interrupted has passed the check already.
+[ -e "$destination" ] || require_etcd_data "$data"
+if is_mount_point; then
+  mkdir -p "$destination"; move_entries "$data" "$destination"; : > "$destination/moved"
 elif [ -e "$data" ]; then
-  mv -- "$data" "$target"
+  mv -- "$data" "$destination"
 fi
 if [ ! -e "$data" ]; then
   make_parent; mkdir -m 700 "$data.new-$plan" 2> /dev/null || [ -d "$data.new-$plan" ]
-  hand_over "$data.new-$plan" "$before"
+  hand_over "$data.new-$plan" "$old_data"
   mv -- "$data.new-$plan" "$data"
 fi
-flush_moves
+flush_moves "$data" "$destination"

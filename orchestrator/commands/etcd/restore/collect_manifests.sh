@@ -1,10 +1,12 @@
-# $1 … NAME SHA256 PATH of each manifest that was moved out of the kubelet's directory by hand
+# `manifests` has NAME SHA256 PATH for each manifest that was moved out of the kubelet's directory by hand.
 # They join the manifests that this run moves aside, so the run starts these components again like the others. The
 # plan's checksum is compared with a copy that nobody else can change.
 # Parameters: plan data target units manifests...
 . ./maintenance/components/etcd_data.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 units=$4
+shift 4
+aside=$(aside_path "$plan")
 # shellcheck disable=SC2174  # the parent directory exists
 mkdir -p -m 700 "$aside"
 while [ "$#" -gt 0 ]; do

@@ -47,7 +47,13 @@ from orchestrator.maintenance.backups.steps import STAGING, staged_files
 from orchestrator.maintenance.components.static_pod_steps import RESTORE, SERVERS
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
-from orchestrator.maintenance.etcd.hosts import OLD_ADDRESS, EtcdHost, manifests_to_put_back, refuse_services
+from orchestrator.maintenance.etcd.hosts import (
+    OLD_ADDRESS,
+    EtcdHost,
+    manifests_to_put_back,
+    refuse_foreign_data,
+    refuse_services,
+)
 from orchestrator.maintenance.etcd.members import is_corrupt, quorum, serves
 from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
 from orchestrator.maintenance.snapshots.snapshot import Snapshot
@@ -312,6 +318,7 @@ def _check_hosts(hosts: Mapping[str, EtcdHost], snapshot: Snapshot) -> None:
             raise Refused(
                 f"{name}: etcd's data directory or member name is unknown", remedy=f"check {host.settings} on {name}"
             )
+        refuse_foreign_data(host)
         if host.flags.get("wal-dir"):
             raise Refused(f"{name}: etcd has a separate --wal-dir {host.flags['wal-dir']}", remedy=_by_hand())
         if host.service and "etcdctl" not in host.tools:
@@ -332,10 +339,12 @@ def _refuse_path(reader: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost]
                 f"{name}: etcd is a systemd service, and a restore does not change {host.service.unit}",
                 remedy="remove --data-dir-mode: the restore then swaps the data directory, and keeps the old one",
             )
-        data, in_container = host.data, host.flags.get("data-dir", host.data)
-        if in_container != data:
+        data = host.data
+        on_host = host.manifest.data_dir if host.manifest else data  # this may be a symlink to `data`
+        in_container = host.flags.get("data-dir", on_host)
+        if in_container != on_host:
             raise Refused(
-                f"{name}: etcd's container mounts {data} at {in_container}, unlike in kubeadm's manifest",
+                f"{name}: etcd's container mounts {on_host} at {in_container}, unlike in kubeadm's manifest",
                 remedy="remove --data-dir-mode: the restore then swaps the data directory, and keeps the manifest",
             )
         nested = f"{target}/".startswith(f"{data}/") or f"{data}/".startswith(f"{target}/")

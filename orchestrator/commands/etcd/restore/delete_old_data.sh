@@ -1,13 +1,26 @@
-# Partly deleted data cannot be put back. The file `$gone` marks that state until the deletion is complete.
+# Partly deleted data cannot be put back. The file `$deletion_mark` marks that state until the deletion is complete.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
-: > "$gone"; sync -d -- "$gone" "$(dirname -- "$gone")"
-if [ -n "$target" ] && [ -e "$kept" ]; then
-  if [ -n "$inside" ]; then find "$data" -mindepth 1 -delete; else rm -rf -- "$data"; fi
-  rm -f -- "$kept"
+plan=$1 data=$2 target=$3 units=$4
+aside=$(aside_path "$plan")
+staged_data=$(staged_data_path)
+old_data=$(old_data_path)
+old_manifest=$(old_manifest_path)
+bumped_copy=$(bumped_copy_path)
+original_data=$(original_data_path)
+discarded_data=$(discarded_data_path)
+swap_stamp=$(swap_stamp_path)
+deletion_mark=$(deletion_mark_path)
+if [ -z "$target" ]; then require_etcd_data "$old_data"; elif [ -e "$old_manifest" ]; then require_etcd_data "$data"; fi
+: > "$deletion_mark"; sync -d -- "$deletion_mark" "$(dirname -- "$deletion_mark")"
+if [ -n "$target" ] && [ -e "$old_manifest" ]; then
+  delete_etcd_data "$data"
+  rm -f -- "$old_manifest"
 fi
-rm -rf -- "$before" "$after" "$stage" "$back" "$raw" "$kept.new" "$stamp"; rmdir -- "$aside" 2> /dev/null || true
-flush_moves; rm -f -- "$gone"
+delete_etcd_data "$old_data"
+rm -rf -- "$discarded_data" "$staged_data" "$bumped_copy" "$original_data" "$old_manifest.new" "$swap_stamp"
+rmdir -- "$aside" 2> /dev/null || true
+flush_moves "$data" "$target" "$old_data" "$aside"
+rm -f -- "$deletion_mark"

@@ -126,6 +126,7 @@ def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, a
     servers: tuple[str, ...] = SERVERS
     if SERVERS[0] in host.units or (apart and not host.servers):
         servers = tuple(name for name in SERVERS if name in host.units)
+    configured = host.manifest.data_dir if host.manifest else host.data
     address, provider = place
     destination = destination_of(Node.at(host.node, address, provider))
     return ControlPlane(
@@ -138,6 +139,7 @@ def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, a
         api_serves,
         components=("etcd", *servers) if host.how else servers,
         units=host.unit_words,
+        link="" if configured == host.data else configured,
     )
 
 

@@ -61,7 +61,7 @@ def restore(
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
     build = ControlPlaneBuilder(restored.plan, planes, target=restored.target)
-    places = {restored.target or plane.data for plane in planes}
+    places = {restored.target or plane.link or plane.data for plane in planes}
 
     if source:
         servers = () if source in build.servers else build.servers
@@ -148,6 +148,7 @@ class ControlPlaneBuilder(PlanBuilder):
                 "name": plane.member,
                 "peer": plane.peer,
                 "data": plane.data,
+                "link": plane.link,
                 "by_kubelet": plane.api_serves,
             }
             known = {name: value for name, value in own.items() if name in params.__struct_fields__}
@@ -218,7 +219,7 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     )
     build.start_all(0)
     if first.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=first.data), FILE_S)
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=first.link or first.data), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
 

@@ -1,5 +1,5 @@
-# $1 whether to use the copy of the old data with a raised revision: yes or no; $2 whether etcd ran on the restored
-# data: yes or no
+# Undo the swap. `raised` says whether to use the copy of the old data with a raised revision, and `served` whether etcd
+# ran on the restored data. Both are `yes` or `no`.
 # If the raised copy is used, the unchanged old data stays next to it. Each move is recognized by what it leaves behind:
 # the copy exists until it is in place. Data that etcd has run on is kept, whoever started etcd. Data that is only a copy
 # of the snapshot becomes the staged copy again, and is deleted.
@@ -7,42 +7,66 @@
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
-raised=$1 served=$2
+plan=$1 data=$2 target=$3 units=$4 raised=$5 served=$6
+aside=$(aside_path "$plan")
+staged_data=$(staged_data_path)
+old_data=$(old_data_path)
+old_manifest=$(old_manifest_path)
+bumped_copy=$(bumped_copy_path)
+original_data=$(original_data_path)
+discarded_data=$(discarded_data_path)
+swap_stamp=$(swap_stamp_path)
 # If the data was not swapped yet, only the restored copy is deleted.
-if [ -e "$kept" ] || [ -e "$before" ]; then require_stopped etcd kube-apiserver; fi
-if [ "$served" = no ] && [ -e "$stamp" ] && [ -z "$(find "${target:-$data}/member" -newer "$stamp" 2> /dev/null)" ]
-then out=$stage; else out=$after; fi
-in_place() {
-  rm -f -- "$back/ready"
-  if [ -n "$inside" ]; then move_entries "$back" "$data"; rmdir -- "$back"; else mv -- "$back" "$data"; fi
+if [ -e "$old_manifest" ] || [ -e "$old_data" ]; then require_stopped etcd kube-apiserver; fi
+written_since_swap() { [ -n "$(find "${target:-$data}/member" -newer "$swap_stamp" 2> /dev/null)" ]; }
+# Where the restored data goes.
+if [ "$served" = no ] && [ -e "$swap_stamp" ] && ! written_since_swap; then
+  destination=$staged_data
+else
+  destination=$discarded_data
+fi
+use_bumped_copy() {
+  rm -f -- "$bumped_copy/ready"
+  if is_mount_point; then
+    move_entries "$bumped_copy" "$data"; rmdir -- "$bumped_copy"
+  else
+    mv -- "$bumped_copy" "$data"
+  fi
 }
 if [ -n "$target" ]; then
-  if [ -e "$kept" ]; then
+  if [ -e "$old_manifest" ]; then
     # shellcheck disable=SC2174  # the parent directory exists
     mkdir -p -m 700 "$aside"
-    cp -p -- "$kept" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$aside/etcd.yaml"
-    [ ! -e "$target" ] || { rm -rf -- "$out"; mv -- "$target" "$out"; }
-    if [ "$raised" = yes ] && [ -e "$back" ]; then
-      if [ -z "$inside" ]; then [ -e "$raw" ] || mv -- "$data" "$raw"; else
-        mkdir -p "$raw"; [ -e "$raw/moved" ] || { move_entries "$data" "$raw"; : > "$raw/moved"; }
+    cp -p -- "$old_manifest" "$old_manifest.new"; sync -d -- "$old_manifest.new"
+    mv -- "$old_manifest.new" "$aside/etcd.yaml"
+    [ ! -e "$target" ] || { rm -rf -- "$destination"; mv -- "$target" "$destination"; }
+    if [ "$raised" = yes ] && [ -e "$bumped_copy" ]; then
+      if ! is_mount_point; then
+        [ -e "$original_data" ] || mv -- "$data" "$original_data"
+      else
+        mkdir -p "$original_data"
+        [ -e "$original_data/moved" ] || { move_entries "$data" "$original_data"; : > "$original_data/moved"; }
       fi
-      in_place
+      use_bumped_copy
     fi
-    rm -f -- "$kept"
+    rm -f -- "$old_manifest"
   fi
-elif [ -e "$before" ]; then
-  if [ -z "$inside" ]; then
-    if [ "$raised" != yes ] || [ -e "$back" ]; then
-      [ ! -e "$data" ] || { rm -rf -- "$out"; mv -- "$data" "$out"; }
+elif [ -e "$old_data" ]; then
+  if ! is_mount_point; then
+    if [ "$raised" != yes ] || [ -e "$bumped_copy" ]; then
+      [ ! -e "$data" ] || { rm -rf -- "$destination"; mv -- "$data" "$destination"; }
     fi
-  elif [ -e "$before/moved" ]; then
-    mkdir -p "$out"; move_entries "$data" "$out"; rm -f -- "$before/moved"
+  elif [ -e "$old_data/moved" ]; then
+    mkdir -p "$destination"; move_entries "$data" "$destination"; rm -f -- "$old_data/moved"
   fi
   if [ "$raised" = yes ]; then
-    [ ! -e "$back" ] || in_place
-    mv -- "$before" "$raw"
-  elif [ -z "$inside" ]; then mv -- "$before" "$data"; else move_entries "$before" "$data"; rmdir -- "$before"; fi
+    [ ! -e "$bumped_copy" ] || use_bumped_copy
+    mv -- "$old_data" "$original_data"
+  elif ! is_mount_point; then
+    mv -- "$old_data" "$data"
+  else
+    move_entries "$old_data" "$data"; rmdir -- "$old_data"
+  fi
 fi
-rm -rf -- "$stage" "$kept.new" "$stamp"; rmdir -- "$aside" 2> /dev/null || true
-flush_moves
+rm -rf -- "$staged_data" "$old_manifest.new" "$swap_stamp"; rmdir -- "$aside" 2> /dev/null || true
+flush_moves "$data" "$target" "$old_data" "$discarded_data" "$original_data" "$aside"

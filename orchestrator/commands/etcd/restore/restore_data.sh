@@ -1,5 +1,5 @@
-# $1 `restore` for a snapshot, or `raise` for the old data with a higher revision; $2 the file; $3 … as
-# restore_snapshot.sh The data is restored next to the live data while etcd is up, so that only the swap causes
+# `purpose` is `restore` for a snapshot, or `raise` for the old data with a higher revision. restore_snapshot.sh describes
+# the parameters after it. The data is restored next to the live data while etcd is up, so that only the swap causes
 # downtime. etcd's own tool is used, and is kept: while etcd is stopped, there is no process to copy it from.
 # Parameters: plan data target units purpose snapshot name peer cluster token bump trailer
 # Runs after: maintenance/etcd/with_member.sh
@@ -7,9 +7,10 @@
 . ./maintenance/etcd/member_tools.sh
 . ./maintenance/etcd/restore_snapshot.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
-purpose=$1 snapshot=$2
-if [ "$purpose" = raise ]; then stage=$back target=; fi
+plan=$1 data=$2 target=$3 units=$4 purpose=$5 snapshot=$6
+staged_data=$(staged_data_path)
+bumped_copy=$(bumped_copy_path)
+if [ "$purpose" = raise ]; then staged_data=$bumped_copy target=; else require_etcd_data "$data"; fi
 at_exit unmount_images
 mount_member_image
 program=$(dirname -- "$snapshot")/etcdutl
@@ -20,11 +21,10 @@ if [ ! -x "$program" ]; then
 fi
 if static_among etcd; then [ -d "$data" ] || { echo "$data does not exist" >&2; exit 7; }; else make_parent; fi
 if [ -n "$target" ]; then
-  with_new_directory "$(manifest_of etcd)" > /dev/null || { echo "etcd.yaml does not use $data as kubeadm does" >&2; exit 8; }
   [ ! -e "$target" ] || { echo "$target already exists" >&2; exit 9; }
   mkdir -p -- "$(dirname -- "$target")"
 fi
-shift
-restore_snapshot "$program" "$stage" "$@"
-hand_over "$stage" "$data"
-sync -f -- "$stage"; : > "$stage/ready"
+shift 5
+restore_snapshot "$program" "$staged_data" "$@"
+hand_over "$staged_data" "$data"
+sync -f -- "$staged_data"; : > "$staged_data/ready"

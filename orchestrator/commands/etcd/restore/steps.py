@@ -14,6 +14,7 @@ from orchestrator.cluster.facts import kubeadm, pod_logs
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
+from orchestrator.commands.etcd.restore.new_manifest import manifest_for_target, write_manifest_for_target
 from orchestrator.commands.etcd.steps import FULL
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import STATE
@@ -97,6 +98,7 @@ class StageData(HostStep):
         CONFIRMED = True
 
         file: str  # the decrypted snapshot on this machine
+        link: str = ""  # as in `ControlPlane`; plan builders fill it in
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
         if facts.staged or (facts.before and facts.member):
@@ -104,6 +106,8 @@ class StageData(HostStep):
         return Needed(f"restore the snapshot next to {step.params.data}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
+        if step.params.target:  # fail while etcd is still up
+            manifest_for_target(writer, step)
         _restore_data(self, writer, step, run, "restore")
 
 
@@ -160,6 +164,12 @@ class SwapData(HostStep):
             return Done(f"swapped; the old data ({size(facts.before_bytes)}) is kept")
         why = "replace the old data with the restored data"
         return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
+        if step.params.target:
+            run.guard()
+            write_manifest_for_target(writer, step)
+        super().apply(writer, step, facts, run)
 
 
 class ForgetOldData(HostStep):

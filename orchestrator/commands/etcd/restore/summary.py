@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from orchestrator.accepting import shown_name
 from orchestrator.commands.etcd.restore.snapshot_time import last_heartbeat
-from orchestrator.commands.etcd.restore.steps import CompareStates
+from orchestrator.commands.etcd.restore.steps import CompareStates, SwapData
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
@@ -38,8 +38,17 @@ def restore_summary(plan: Plan, verified: VerifiedSnapshot, *, accepted: Collect
         f"Taken:     {taken}",
         _DATA_LOSS,
         "Downtime:  the API, usually less than a minute; pods keep running",
+        *_data_directories(plan),
     ]
     return layout(head, steps, accepted)
+
+
+def _data_directories(plan: Plan) -> list[str]:
+    """Return a line for each directory whose data the restore replaces, with the nodes that have it."""
+    nodes: dict[str, list[str]] = {}
+    for step in plan.steps_of(SwapData.Params):
+        nodes.setdefault(step.params.data, []).append(step.node)
+    return [f"Data:      {path} on {', '.join(sorted(names))}" for path, names in nodes.items()]
 
 
 def rebuild_summary(plan: Plan, snapshot: str, record: Record | None, *, accepted: Collection[str], now: float) -> str:

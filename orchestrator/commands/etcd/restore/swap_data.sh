@@ -1,28 +1,39 @@
+# Put the restored data in place. With a target, the old data stays where it is, and etcd gets the new manifest that the
+# step has written to the plan's directory.
 # Files that are newer than the stamp were written by an etcd that ran on the restored data.
 # Parameters: plan data target units
 . ./maintenance/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
-find_etcd_places "$@"; shift 4
+plan=$1 data=$2 target=$3 units=$4
+aside=$(aside_path "$plan")
+staged_data=$(staged_data_path)
+old_data=$(old_data_path)
+old_manifest=$(old_manifest_path)
+swap_stamp=$(swap_stamp_path)
 require_stopped etcd kube-apiserver
-[ -e "$stamp" ] || : > "$stamp"
-[ -z "$target" ] || before=$kept
-[ -e "$stage/ready" ] || [ -e "$before" ] || { echo "nothing was restored at $stage" >&2; exit 7; }
-if [ -n "$target" ]; then
-  if [ ! -e "$kept" ]; then
-    [ ! -e "$target" ] || { echo "$target already exists" >&2; exit 9; }
-    cp -p -- "$aside/etcd.yaml" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$kept"
-  fi
-  [ -e "$target" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$target"; }
-  with_new_directory "$kept" > "$kept.new" || { echo "etcd.yaml does not use $data as kubeadm does" >&2; exit 8; }
-  chmod --reference="$kept" "$kept.new"; sync -d -- "$kept.new"; mv -- "$kept.new" "$aside/etcd.yaml"
-elif [ -z "$inside" ]; then
-  # If the data was deleted, nothing has recreated a service's directory.
-  [ -e "$before" ] || { [ -e "$data" ] || mkdir -- "$data"; mv -- "$data" "$before"; }
-  [ -e "$data" ] || { rm -f -- "$stage/ready"; mv -- "$stage" "$data"; }
-else
-  mkdir -p "$before"
-  [ -e "$before/moved" ] || { move_entries "$data" "$before"; : > "$before/moved"; }
-  if [ -e "$stage" ]; then move_entries "$stage" "$data"; rm -rf -- "$stage"; fi
+[ -n "$target" ] || [ -e "$old_data" ] || require_etcd_data "$data"
+[ -e "$swap_stamp" ] || : > "$swap_stamp"
+if [ ! -e "$staged_data/ready" ] && [ ! -e "$old_data" ] && [ ! -e "$old_manifest" ]; then
+  echo "nothing was restored at $staged_data" >&2; exit 7
 fi
-flush_moves
+if [ -n "$target" ]; then
+  if [ ! -e "$old_manifest" ]; then
+    [ ! -e "$target" ] || { echo "$target already exists" >&2; exit 9; }
+    cp -p -- "$aside/etcd.yaml" "$old_manifest.new"; sync -d -- "$old_manifest.new"
+    mv -- "$old_manifest.new" "$old_manifest"
+  fi
+  [ -e "$target" ] || { rm -f -- "$staged_data/ready"; mv -- "$staged_data" "$target"; }
+  cp -- "$state/$plan/etcd.yaml" "$old_manifest.new"
+  chmod --reference="$old_manifest" "$old_manifest.new"; sync -d -- "$old_manifest.new"
+  mv -- "$old_manifest.new" "$aside/etcd.yaml"
+elif ! is_mount_point; then
+  # If the data was deleted, nothing has recreated a service's directory.
+  [ -e "$old_data" ] || { [ -e "$data" ] || mkdir -- "$data"; mv -- "$data" "$old_data"; }
+  [ -e "$data" ] || { rm -f -- "$staged_data/ready"; mv -- "$staged_data" "$data"; }
+else
+  mkdir -p "$old_data"
+  [ -e "$old_data/moved" ] || { move_entries "$data" "$old_data"; : > "$old_data/moved"; }
+  if [ -e "$staged_data" ]; then move_entries "$staged_data" "$data"; rm -rf -- "$staged_data"; fi
+fi
+flush_moves "$data" "$target" "$old_data" "$aside"

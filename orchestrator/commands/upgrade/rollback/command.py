@@ -30,6 +30,7 @@ from orchestrator.commands.upgrade.rollback.settings import (
     UNKNOWN_FLAGS,
     SettingsChoice,
     check_settings,
+    read_etcd_copy,
     read_manifests,
 )
 from orchestrator.commands.upgrade.services import rollback as services
@@ -224,7 +225,7 @@ def _kept(host: HostFacts, kept: tuple[KubeadmBackup, ...]) -> RollbackTarget | 
 def _check_data_directory(reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:
     """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
     path = kept.files.get("etcd", "") if kept else ""
-    if other := find_other_data(reader, host, path):
+    if path and (other := find_other_data(reader, host, read_etcd_copy(reader, host.node, path).data_dir)):
         raise Refused(
             f"{host.node}: etcd's data is in {other.now}, but the manifest from before the upgrade would start it on "
             f"{other.then}, {other.state}",
@@ -258,7 +259,7 @@ def _old_data(
     if not kept.data:
         text = f"{node}: kubeadm has no backup of the etcd {kept.etcd} data"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(reader, node, kept.files["etcd"])
+    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, kept.files["etcd"]).image)
     time = kept.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
     return kept.data, (
         f"all changes since kubeadm's backup of etcd ({time})",

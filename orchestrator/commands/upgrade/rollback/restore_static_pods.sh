@@ -7,9 +7,11 @@
 # - The older etcd's restore tool restores the copy, with a revision above any that clients have seen: a watch from a
 #   revision that does not exist yet gets no events. The data is replaced while etcd and the API server are stopped.
 #   Source: etcd's documentation, "Disaster recovery", and `etcdutl snapshot restore --help`.
+# With a copy of the data, the step sets OLDER_DATA_DIR, OLDER_IMAGE, OLDER_NAME and OLDER_PEER_URLS from etcd's older
+# manifest. They are variables because a resumed run recognizes the command of an earlier release by its arguments.
 # Parameters: data plan manifests...
 . ./cluster/facts/places.sh
-. ./cluster/facts/data_of.sh
+. ./maintenance/components/require_etcd_data.sh
 . ./maintenance/components/kubelet.sh
 . ./maintenance/etcd/restore_tool.sh
 . ./maintenance/components/stop.sh
@@ -28,21 +30,25 @@ for given; do
   elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is missing" >&2; exit 7; fi
 done
 aside() { [ ! -f "$pods/$1.yaml" ] || mv -- "$pods/$1.yaml" "$keep/$1.yaml"; }
-flag() { sed -n "s/.*--$1=//p" "$backup/etcd.yaml"; }
 restored() {
-  find_restore_tool_of "$(image_in "$backup/etcd.yaml")"
+  find_restore_tool_of "$OLDER_IMAGE"
   require_restore_tool
   rm -rf -- "$1"
   "$restore_tool" snapshot restore "$data/member/snap/db" --data-dir "$1" --skip-hash-check \
-    --bump-revision 1000000000 --mark-compacted --name "$(flag name)" \
-    --initial-cluster "$(flag name)=$(flag initial-advertise-peer-urls)" \
-    --initial-advertise-peer-urls "$(flag initial-advertise-peer-urls)" >&2
+    --bump-revision 1000000000 --mark-compacted --name "$OLDER_NAME" \
+    --initial-cluster "$OLDER_NAME=$OLDER_PEER_URLS" \
+    --initial-advertise-peer-urls "$OLDER_PEER_URLS" >&2
 }
 if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
-  live=$(data_of "$backup/etcd.yaml")
-  [ -n "$live" ] || { echo "$backup/etcd.yaml does not specify etcd's data directory" >&2; exit 6; }
+  [ -n "$OLDER_DATA_DIR" ] || { echo "$backup/etcd.yaml does not specify etcd's data directory" >&2; exit 6; }
+  live=$(readlink -m -- "$OLDER_DATA_DIR")
   inside=; beside=$live.; if mountpoint -q "$live"; then inside=yes; beside=$live/.; fi
   new=${beside}new-$mark before=${beside}before-$mark
+  if [ ! -e "$before" ]; then
+    require_etcd_data "$live"
+    # Earlier releases restored next to a symlink, not next to the directory behind it.
+    [ -e "$new" ] || [ "$live" = "$OLDER_DATA_DIR" ] || rm -f -- "$keep/data-restored"
+  fi
   [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }
   systemctl stop kubelet
   aside kube-apiserver; aside etcd

@@ -87,6 +87,12 @@ class NodeManifests:
         return kept[name].text if name in kept else self.copies.get(name) or self.current.get(name, "")
 
 
+def read_etcd_copy(reader: ClusterReader, node: str, *paths: str) -> Manifest:
+    """Read the first of these copies of etcd.yaml that exists. Without one, the manifest is empty."""
+    copies = sections(reader.ask(node, READ_MANIFESTS, *paths)).get("copy", [])
+    return Manifest("etcd", copies[0].text if copies else "")
+
+
 def read_manifests(
     reader: ClusterReader, node: str, version: Version, copies: Sequence[str], uncopied: Sequence[str] = ()
 ) -> NodeManifests:

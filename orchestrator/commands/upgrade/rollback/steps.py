@@ -11,8 +11,9 @@ from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
-from orchestrator.commands.upgrade.rollback.settings import read_manifests
+from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy, read_manifests
 from orchestrator.commands.upgrade.steps import (
     WITH_DETOUR,
     KubeletFacts,
@@ -47,6 +48,7 @@ from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
+from orchestrator.transport.commands import with_environment
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")
 _FILE_S = 60.0
@@ -112,6 +114,8 @@ class RollBackStaticPods(Converge):
         uncopied = (kept_manifest(step.params.plan, name) for name in step.params.uncopied)
         manifests = (*step.params.manifests, *uncopied) or (step.params.backup,)
         argv = invocation(RESTORE_STATIC_PODS, data=step.params.data, plan=step.params.plan, manifests=manifests)
+        if step.params.data:
+            argv = list(with_environment(argv, older_etcd_variables(_older_etcd(writer, step))))
         if step.params.detour:
             argv = invocation(WITH_DETOUR, command=argv)
         announce_api_downtime(step, run)
@@ -121,6 +125,24 @@ class RollBackStaticPods(Converge):
         except CommandFailed as err:
             err.add_note(describe_static_pods(writer, step.node))
             raise
+
+
+def _older_etcd(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> Manifest:
+    """Read the etcd.yaml that `restore_static_pods.sh` will install. It looks in these places, in this order."""
+    params = step.params
+    copies = [path for path in params.manifests if path.endswith("/etcd.yaml")] or [f"{params.backup}/etcd.yaml"]
+    collected = f"{rollback_directory(params.plan)}/back/etcd.yaml"
+    return read_etcd_copy(reader, step.node, kept_manifest(params.plan, "etcd"), *copies, collected)
+
+
+def older_etcd_variables(manifest: Manifest) -> dict[str, str]:
+    """Return what `restore_static_pods.sh` needs to know to restore data for the etcd of this manifest."""
+    return {
+        "OLDER_DATA_DIR": manifest.data_dir,
+        "OLDER_IMAGE": manifest.image,
+        "OLDER_NAME": manifest.flag("name"),
+        "OLDER_PEER_URLS": manifest.flag("initial-advertise-peer-urls"),
+    }
 
 
 def _write_kept_manifests(writer: ClusterWriter, step: Step[RollBackStaticPods.Params]) -> None:

@@ -28,7 +28,7 @@ find_server_binary() {
     program=$dir/kube-apiserver
   elif [ -s manifest ]; then
     mount_of kube-apiserver; program=$mount/usr/local/bin/kube-apiserver
-    sed -n 's/^ *- "\{0,1\}\(--[^"]*\)"\{0,1\}$/\1/p' manifest > flags
+    manifest_flags "$(known_as kube-apiserver)" > flags
   else
     program=$(place_of kube-apiserver)
     # The binary of a stopped service.

@@ -6,6 +6,7 @@ import pytest
 
 from orchestrator.commands.certificates.cluster_steps import cluster_info_patch
 from tests.fakes.controlplanehost import ControlPlaneHost
+from tests.fakes.static_pods import static_pod
 
 PENDING = "/run/orchestrator-certificates"
 ORDER = ["kube-controller-manager", "kube-scheduler", "kube-apiserver", "etcd"]
@@ -14,7 +15,7 @@ ORDER = ["kube-controller-manager", "kube-scheduler", "kube-apiserver", "etcd"]
 @pytest.fixture
 def host(tmp_path):
     made = ControlPlaneHost(tmp_path)
-    made.write("/etc/kubernetes/manifests/kube-apiserver.yaml", "    - --advertise-address=198.18.0.1\n")
+    made.write("/etc/kubernetes/manifests/kube-apiserver.yaml", static_pod("server", "--advertise-address=198.18.0.1"))
     made.program("kubectl")
     made.write(PENDING)
     return made

@@ -9,6 +9,7 @@ from orchestrator.commands.upgrade.steps import RUN_KUBEADM
 from tests.fakes import scripts
 from tests.fakes.apt_scripts import INSTALL_KUBELET, host_with_fake_apt
 from tests.fakes.shellhost import real
+from tests.fakes.static_pods import static_pod
 
 #: How long `kubeadm` waits here for the rounds that are wanted, and where none may come.
 LONG_S, SHORT_S = 30, 0.5
@@ -64,7 +65,7 @@ def test_in_flight_requests_get_time_after_the_port_closes(host):
 @pytest.mark.parametrize(("word", "closes"), [("yes", True), ("no", False)])
 def test_connections_are_closed_during_kubeadm_only_if_enabled(host, word, closes):
     os.mkfifo(host.path("/enough"))
-    host.write(f"{MANIFESTS}/kube-apiserver.yaml", "    - --secure-port=7443\n")
+    host.write(f"{MANIFESTS}/kube-apiserver.yaml", static_pod("kube-apiserver", "--secure-port=7443"))
     host.program("sleep", "[ $(grep -c ^sleep /calls) != 7 ] || echo > /enough")
     host.program("kubeadm", f'[ "$1" != upgrade ] || timeout {LONG_S if closes else SHORT_S} cat /enough; exit 0')
 

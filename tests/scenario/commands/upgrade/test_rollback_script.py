@@ -5,8 +5,13 @@ import pytest
 from orchestrator.cluster.facts.kubeadm import parse_kept
 from orchestrator.cluster.facts.queries import KEPT
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
-from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS, kept_manifest, rollback_directory
+from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS, read_etcd_copy
+from orchestrator.commands.upgrade.rollback.steps import (
+    RESTORE_STATIC_PODS,
+    kept_manifest,
+    older_etcd_variables,
+    rollback_directory,
+)
 from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST, MOST, ControlPlaneHost
 
 PLAN = "rollback-1"
@@ -41,6 +46,7 @@ class Host(ControlPlaneHost):
 
     def back(self, data=COPY, given=GIVEN):
         """Run the script, and return its result."""
+        self.environment |= older_etcd_variables(read_etcd_copy(self, "cp-1", GIVEN[0]))
         return self.run(RESTORE_STATIC_PODS, data, PLAN, *given)
 
     def before(self):
@@ -207,6 +213,31 @@ def test_missing_backup_stops_the_script_unless_it_was_already_copied(tmp_path):
     assert host.back().returncode == 0
     kept.unlink()
     assert host.back().returncode == 0
+
+
+def test_data_behind_a_symlink_is_replaced_where_it_is(tmp_path):
+    host = Host(tmp_path)
+    host.path("/var/ssd").mkdir()
+    host.data.rename(host.path("/var/ssd/etcd"))
+    host.data.symlink_to("../ssd/etcd")
+
+    assert host.back().returncode == 0
+
+    assert host.data.is_symlink()
+    assert host.read("/var/ssd/etcd/member/snap/db") == "copy"
+    assert host.read(f"/var/ssd/etcd.before-{PLAN}/member/snap/db") == "old"
+
+
+def test_directory_with_other_contents_is_not_replaced(tmp_path):
+    host = Host(tmp_path)
+    (host.data / "member").rename(host.data / "photos")
+
+    done = host.back()
+
+    assert done.returncode == 7
+    assert DATA in done.stderr
+    assert host.read(f"{DATA}/photos/snap/db") == "old"
+    assert "stop kubelet" not in host.told
 
 
 def test_manifest_without_a_data_directory_stops_the_script_early(tmp_path):

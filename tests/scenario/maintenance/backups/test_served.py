@@ -16,10 +16,13 @@ import pytest
 from lab.installation import CHECKOUT
 from orchestrator.cli.main import main
 from orchestrator.cluster.client import this_machine
+from orchestrator.cluster.facts.host_manifests import script_environment
 from orchestrator.engine.host import Completed
 from orchestrator.maintenance.backups.drill.temporary_server import MANIFEST
 from orchestrator.operations import App
 from tests.fakes import boltfiles
+from tests.fakes.services import section
+from tests.fakes.shellhost import ShellHost
 
 pytestmark = pytest.mark.slow
 
@@ -253,6 +256,8 @@ class Silent:
 
     def __init__(self, clock, manifest):
         self._host, self._manifest = this_machine(clock), manifest
+        printed = section("pod", "/etc/kubernetes/manifests/kube-apiserver.yaml", text=manifest)
+        self._host.environment = lambda _, argv: script_environment(argv, lambda *_: printed)
 
     def __getattr__(self, name):
         return getattr(self._host, name)
@@ -363,14 +368,11 @@ def test_binaries_are_found_on_the_path_too(stand, monkeypatch, capsys):
     ],
 )  # fmt: skip
 def test_the_manifest_is_in_its_place_or_where_a_run_has_put_it_aside(tmp_path, there, told):
+    host = ShellHost(tmp_path)
     for name in there:
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "kube-apiserver.yaml").write_text(name)
+        host.write(f"/etc/kubernetes/{name}/kube-apiserver.yaml", name)
 
-    script = MANIFEST.replace("/etc/kubernetes", str(tmp_path))
-    done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True)
-
-    assert done.stdout == told
+    assert host.do(MANIFEST) == told
 
 
 def test_keys_that_cannot_be_read_are_refused_before_anything_starts(run, stand):

@@ -13,6 +13,7 @@ from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.members import parse_etcd
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST, RESTORE_TOOL
 from tests.fakes.shellhost import ShellHost
+from tests.fakes.static_pods import static_pod
 
 pytestmark = pytest.mark.slow
 
@@ -204,8 +205,8 @@ def server(host, **flags):
     """A control plane's API server."""
     pods = host.path("/etc/kubernetes/manifests")
     pods.mkdir(parents=True)
-    lines = [f"    - --{name.replace('_', '-')}={value}\n" for name, value in flags.items()]
-    (pods / "kube-apiserver.yaml").write_text("".join(["spec:\n", *lines]))
+    words = [f"--{name.replace('_', '-')}={value}" for name, value in flags.items()]
+    (pods / "kube-apiserver.yaml").write_text(static_pod("kube-apiserver", *words))
     return pods
 
 

@@ -268,7 +268,7 @@ def test_unexpected_manifest_fails_before_anything_is_stopped(tmp_path):
     text = restored.host.manifest.replace(f"- mountPath: {DATA}", "- x: y")
     (restored.host.manifests / "etcd.yaml").write_text(text)
 
-    with pytest.raises(CommandFailed, match=r"etcd\.yaml"):
+    with pytest.raises(FactUnreadable, match=r"etcd\.yaml"):
         restored.do(restored.steps("restore.stage"))
 
 

@@ -1,0 +1,130 @@
+"""A manifest means the same however it is written."""
+
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from orchestrator.cluster.facts.host_manifests import HostManifests, parse_host_manifests
+from orchestrator.cluster.facts.kubeadm import STATIC
+from orchestrator.cluster.facts.manifest import Manifest, parse_flags, parse_manifests
+from orchestrator.cluster.facts.sections import sections
+from tests.fakes.services import section
+from tests.fakes.static_pods import restyled, static_pod
+
+#: As kubeadm wrote them on a real node.
+REAL = parse_manifests(
+    sections((Path(__file__).parents[2] / "facts/hosts/examine.dev-control-plane.txt").read_text())["manifest"]
+)
+PODS = "/etc/kubernetes/manifests"
+
+
+def facts_of(manifest):
+    return {
+        "pod": (manifest.pod_name, manifest.namespace, manifest.labels),
+        "image": (manifest.image, manifest.version),
+        "flags": manifest.flags,
+        "mounts": manifest.mounts,
+        "data": manifest.data_dir,
+        "for scripts": HostManifests(pods=(manifest,)).script_values(),
+    }
+
+
+def test_kubeadms_manifests_are_understood():
+    assert REAL["etcd"].data_dir == "/var/lib/etcd"
+    assert REAL["etcd"].host_path("/etc/kubernetes/pki/etcd/ca.crt") == "/etc/kubernetes/pki/etcd/ca.crt"
+    assert REAL["kube-apiserver"].flag("secure-port") == "6443"
+    assert all(REAL[name].version and REAL[name].pod_name == name for name in STATIC)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_style_changes_no_fact(seed):
+    for original in REAL.values():
+        text = restyled(original.text, Random(seed))
+        # The way that a host prints it.
+        (printed,) = parse_host_manifests(section("pod", original.path, text=text)).pods
+
+        assert facts_of(printed) == facts_of(original), text
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_new_data_directory_changes_nothing_else_in_any_style(seed):
+    original = REAL["etcd"]
+    expected = Manifest(original.path, original.text.replace("/var/lib/etcd", "/ssd/new"))
+
+    changed = Manifest(original.path, restyled(original.text, Random(seed))).with_data_dir("/ssd/new")
+
+    assert facts_of(changed) == facts_of(expected)
+    assert changed.with_data_dir("/ssd/new") == changed
+
+
+def test_new_data_directory_keeps_comments():
+    text = f"# ours\n{REAL['etcd'].text}"
+
+    assert Manifest("etcd", text).with_data_dir("/new").text == text.replace("/var/lib/etcd", "/new")
+
+
+def test_new_data_directory_leaves_other_mentions_of_the_old_one():
+    text = REAL["etcd"].text.replace("  labels:\n", "  labels:\n    disk: /var/lib/etcd\n")
+
+    changed = Manifest("etcd", text).with_data_dir("/new")
+
+    assert (changed.data_dir, changed.labels["disk"]) == ("/new", "/var/lib/etcd")
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("path: /var/lib/etcd", "path: /ssd"), ("--data-dir=/var/lib/etcd", "--data-dir=/var/lib/etcd/a"), ("spec:", "[")],
+)
+def test_data_directory_is_only_changed_if_it_is_mounted_as_by_kubeadm(old, new):
+    with pytest.raises(ValueError, match="--data-dir"):
+        Manifest("etcd", REAL["etcd"].text.replace(old, new)).with_data_dir("/new")
+
+
+@pytest.mark.parametrize(
+    ("words", "flags"),
+    [
+        (["etcd", "--a=1", "--b", "2", "-c=3"], (("a", "1"), ("b", "2"), ("c", "3"))),
+        (["--a", "--b=", "--c", "-1"], (("a", "true"), ("b", ""), ("c", "-1"))),
+        (["--a=x=y", "stray"], (("a", "x=y"),)),
+    ],
+)
+def test_flags_in_every_form(words, flags):
+    assert parse_flags(words) == flags
+
+
+def test_last_of_two_flags_applies():
+    assert Manifest("etcd", static_pod("etcd", "--name=a", "--name=b")).flag("name") == "b"
+
+
+def test_variables_are_expanded_and_a_sidecar_is_not_the_component():
+    text = """
+    spec:
+      containers:
+      - {name: sidecar, image: "other:9.9.9"}
+      - name: etcd
+        image: etcd:3.6.8-0@sha256:abc
+        command: [etcd, --name=$(NAME), --token=$$(NAME)$(UNSET)]
+        env: [{name: NAME, value: cp-1}]
+    """
+    manifest = Manifest("etcd", text)
+
+    assert manifest.flags == (("name", "cp-1"), ("token", "$(NAME)$(UNSET)"))
+    assert str(manifest.version) == "v3.6.8-0"
+
+
+@pytest.mark.parametrize(
+    "text", ["", "{", "[]", "\0", "spec: a", "spec: {containers: [1], volumes: 2}", "a: 2026-13-45"]
+)
+def test_invalid_file_has_no_settings(text):
+    manifest = Manifest("etcd", text)
+
+    assert (manifest.image, manifest.flags, manifest.data_dir, manifest.pod_name) == ("", (), "", "")
+
+
+def test_scripts_get_no_flag_that_may_be_a_secret_and_no_second_line():
+    text = static_pod("kube-apiserver", "--oidc-client-secret=hunter2", '"--etcd-prefix=a\\netcd data-dir /etc"')
+
+    values = HostManifests(pods=(Manifest(f"{PODS}/kube-apiserver.yaml", text),)).script_values()
+
+    assert values == f"kube-apiserver path {PODS}/kube-apiserver.yaml"
