@@ -121,6 +121,7 @@ def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, 
     The store of the Lease is asked once, without waiting for an API server that is down. If `binding`, another holder
     blocks this run. It does not block an undo: the failed run may still have the Lease.
     """
+    began = lease.clock.wall()
     with contextlib.ExitStack() as held:
         try:
             store.read()
@@ -131,6 +132,16 @@ def hold_api_lock_too(store: LeaseStore, lease: Lease, run: str, sink: Sink, *, 
         except ApiError as err:
             sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
         yield
+    if lease.turns_back:
+        _delete_restored_lease(store, began)
+
+
+def _delete_restored_lease(store: LeaseStore, began: float) -> None:
+    """Delete a Lease that came back with restored data, such as that of the backup which took the snapshot."""
+    with contextlib.suppress(ApiError):  # the next run then takes it over
+        record = store.read()
+        if record is not None and not record.is_held(began):
+            store.delete(record)
 
 
 def _version(record: LeaseRecord) -> str:

@@ -87,13 +87,36 @@ def test_undo_is_not_blocked_by_the_lease_of_the_failed_run(application):
     assert application.held == [("cp-1", "restore-1")]
 
 
-def test_api_that_is_down_is_tried_once(store, clock, sink):
+def test_lease_that_comes_back_with_the_snapshot_is_deleted(store, clock, sink):
+    with lease(store, clock, "backup-1"):
+        in_snapshot = store.record
+    clock.sleep(3600)
+    store.down = True
+
+    with node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
+        store.down, store.record = False, in_snapshot
+
+    assert store.record is None
+
+
+def test_lease_of_a_run_that_began_after_the_restore_stays(store, clock, sink):
+    store.down = True
+
+    with node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
+        clock.sleep(60)
+        store.down = False
+        lease(store, clock, "drain-1").__enter__()
+
+    assert store.record.run == "drain-1"
+
+
+def test_api_that_is_down_is_not_waited_for(store, clock, sink):
     store.down, began = True, clock.now()
 
     with node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
         assert store.requests == ["read"]
 
-    assert (store.requests, clock.now()) == (["read"], began)
+    assert (store.requests, clock.now()) == (["read", "read"], began)
     [reported] = sink.events
     assert (reported.name, reported.level) == ("lease.unseen", "warning")
     assert (reported.fields["run"], "no answer" in reported.fields["why"]) == ("restore-1", True)
