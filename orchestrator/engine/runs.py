@@ -44,6 +44,8 @@ PLAYBOOK_STEP = "ORCHESTRATOR_PLAYBOOK_STEP"
 
 #: The kind of run that records a rollout.
 ROLLOUT_KIND = "rollout"
+#: The kinds whose runs are named after their commands. Journals and JSON keep the kind, and so do the IDs of old runs.
+_PREFIXES = {"release": "undo", "confirm": "cleanup"}
 #: Tells `play` that it is part of a rollout: the rollout's key and the cluster's name, with a space in between.
 ROLLOUT_MEMBER = "ORCHESTRATOR_ROLLOUT"
 
@@ -88,8 +90,9 @@ def directory(run: str) -> Path:
 
 def new_id(kind: str, wall: float) -> str:
     """Return an unused id for a run, such as `drain-20261124-0159-7f3a`, with the time in UTC."""
+    prefix = _PREFIXES.get(kind, kind)
     while True:
-        run = f"{kind}-{datetime.fromtimestamp(wall, UTC):%Y%m%d-%H%M}-{secrets.token_hex(2)}"
+        run = f"{prefix}-{datetime.fromtimestamp(wall, UTC):%Y%m%d-%H%M}-{secrets.token_hex(2)}"
         if not directory(run).exists():
             return run
 
@@ -109,7 +112,8 @@ def id_for(plan: Plan, wall: float) -> str:
 
 def kind_of(run: str) -> str:
     """Return the kind of a run by its id."""
-    return run.rsplit("-", 3)[0]
+    prefix = run.rsplit("-", 3)[0]
+    return next((kind for kind, shown in _PREFIXES.items() if shown == prefix), prefix)
 
 
 def plan_name(kind: str, wall: float) -> str:
@@ -171,7 +175,7 @@ def resumable(kind: str, server: str) -> str:
 
 def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
     """Yield the plan of each run of a kind with the seconds that its steps took, oldest run first."""
-    for path in sorted(root().glob(f"{kind}-*"), key=lambda path: path.name):
+    for path in sorted(root().glob(f"{_PREFIXES.get(kind, kind)}-*"), key=lambda path: path.name):
         with contextlib.suppress(BadUsage, FactUnreadable):
             contents = journal.read(path)
             yield contents.plan, contents.durations
@@ -205,7 +209,7 @@ def last(*, releases: bool = True) -> RunSummary | None:
     runs = listing()
     open_runs = {run.id for run in runs if run.open}
     runs = tuple(run for run in runs if run.playbook not in open_runs)  # resuming the playbook resumes its command
-    others = [run for run in runs if not run.id.startswith("release-")]
+    others = [run for run in runs if kind_of(run.id) != "release"]
     candidates = (run for run in (runs if releases else others) if kind_of(run.id) != ROLLOUT_KIND)
     return next((run for run in candidates if run.open), others[0] if others else None)
 

@@ -405,7 +405,7 @@ def test_run_has_the_id_that_the_old_data_carries(desk):
     prepared = desk.prepare()
 
     assert runs.id_for(prepared.plan, 0.0) == staged(prepared).plan
-    assert runs.id_for(planner.confirm("run", prepared.plan), 0.0).startswith("confirm-")
+    assert runs.id_for(planner.confirm("run", prepared.plan), 0.0).startswith("cleanup-")
 
 
 def test_unreachable_node_is_refused_unless_it_is_skipped(desk):
