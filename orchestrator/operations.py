@@ -56,7 +56,8 @@ class App(Connection):
     @cached_property
     def actions(self) -> Mapping[str, Action]:
         """Return every action by its name."""
-        return Actions(Tools(self.clock, start_process=self.start_process, quiet=self.settings.quiet))
+        quiet, recipients = self.settings.quiet, self.settings.backup_recipients
+        return Actions(Tools(self.clock, start_process=self.start_process, quiet=quiet, backup_recipients=recipients))
 
     @property
     def cluster_label(self) -> str:

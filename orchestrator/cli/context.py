@@ -36,6 +36,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
         "dry_run": DryRun(common.dry_run.value),
         "service_hosts": _listed("ORCHESTRATOR_SERVICE_HOSTS"),
         "service_units": _listed("ORCHESTRATOR_SERVICE_UNITS"),
+        "backup_recipients": _listed("ORCHESTRATOR_BACKUP_RECIPIENTS"),
     }
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
     known = ConnectionSettings(kubeconfig, common.context, **(values | settings))

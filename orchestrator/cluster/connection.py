@@ -67,6 +67,7 @@ class ConnectionSettings:
     verbose: bool = False  # show details: each step, notes, and the output of kubeadm
     service_hosts: tuple[str, ...] = ()  # hosts of components that are not nodes, as `[USER@]HOST[:PORT]`
     service_units: tuple[str, ...] = ()  # units of components, as `[HOST/]COMPONENT=UNIT`
+    backup_recipients: tuple[str, ...] = ()  # public keys, or `@FILE`, for the snapshots that are taken before changes
 
 
 def default_owner() -> str:

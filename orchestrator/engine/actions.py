@@ -70,6 +70,7 @@ class Tools:
     make_workers: Callable[[int], Workers] = Workers  # makes the threads of a drain
     start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
     quiet: bool = False  # the steps of a playbook print nothing on success
+    backup_recipients: tuple[str, ...] = ()  # the snapshots that are taken before changes are encrypted for these
     _shared: dict[type, Any] = field(default_factory=dict)
 
     def shared(self, kind: type[T], *arguments: object) -> T:

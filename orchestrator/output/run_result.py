@@ -30,7 +30,8 @@ class StepShape(Shape):
     #: `kubeadm.upgrade`, `kubeadm.rollback`, `kubeadm.settings`, `kubelet.upgrade`, `cluster.note`, `cluster.gate`,
     #: `run.pause`, `files.stage`, `service.switch`, `hook.run`, `host.tidy`, `replace.create`, `replace.destroy`.
     #: With kube-proxy on loopback also: `kubeadm.proxy_server`.
-    #: Trials also: `kubeadm.emulate`. Undoing a rollback: `kubeadm.reinstate`.
+    #: With patches for kubeadm also: `kubeadm.patches`, `kubeadm.edits`.
+    #: Trials also: `kubeadm.emulate`, `trial.options`. Undoing a rollback: `kubeadm.reinstate`.
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored
     #: resources: `resources.apply`, `resources.finish`, `resources.discard`.
@@ -127,8 +128,8 @@ class RestoreFindingShape(Shape):
 
     #: `NoLeader`, `NodeDead` (passed with `--skip-node`), `NodeBack` (recreated, without a heartbeat), `NodeSilent` (no
     #: heartbeat), `NodeNotReady`, `NodeUnknown` (joined after the snapshot), `VolumesBack` (recreated PVs),
-    #: `VolumesLost` (deleted PVs), `PodsOfUnknownNodes`, `NotBack` (a workload is missing ready pods), `PodsNotReady`
-    #: or `ApiUnread` (the API did not respond).
+    #: `VolumesLost` (deleted PVs), `PodsOfUnknownNodes`, `NotBack` (a workload is missing ready pods), `PodsNotReady`,
+    #: `OutdatedAddons` (kube-proxy is older than the control plane) or `ApiUnread` (the API did not respond).
     check: str
     text: str  # What is wrong.
     remedy: str  # What to do, or what happens automatically.

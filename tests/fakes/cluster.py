@@ -723,7 +723,7 @@ class FakeView:
 
     def manifests(self, path, *, selector="", name=""):
         with self._asked("manifests"):
-            found = next(read() for kind, read in self._cluster.custom.items() if path.endswith(f"/{kind.name}"))
+            found = next((read() for kind, read in self._cluster.custom.items() if path.endswith(f"/{kind.name}")), [])
             return [each for each in found if name in ("", each["metadata"]["name"])]
 
     def read_service(self, namespace, service, path):

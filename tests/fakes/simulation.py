@@ -67,6 +67,11 @@ class Simulation:
         self._monkeypatch.setenv("XDG_STATE_HOME", str(self.home / name))
         self.site.kept = runs.snapshots()
 
+    def use_settings(self, text):
+        """Give the operator a settings file."""
+        (self.home / "settings.yaml").write_text(text)
+        self._monkeypatch.setenv("ORCHESTRATOR_CONFIG", str(self.home / "settings.yaml"))
+
     def serve_objects(self, server):
         """Keep arbitrary objects on a `WritableApi`, because `resources` makes its own requests."""
         self.object_server = self._servers.enter_context(server)
@@ -159,7 +164,8 @@ class SimulatedApp(App):
         def make_workers(_size):
             return FakeWorkers(self.clock, self._site.next_at)
 
-        return Actions(Tools(self.clock, make_workers, self.start_process, quiet=self.settings.quiet))
+        quiet, recipients = self.settings.quiet, self.settings.backup_recipients
+        return Actions(Tools(self.clock, make_workers, self.start_process, quiet=quiet, backup_recipients=recipients))
 
     def start_process(self, argv, **how):
         if list(argv[: len(own_command())]) != own_command():

@@ -28,6 +28,8 @@ class FindingKind(StrEnum):
     POD_LEFT_BEHIND = "pod_left_behind"
     NODE_LEFT_EXCLUDED = "node_left_excluded"
     HEALTH_CHECK_FAILING = "health_check_failing"
+    API_SERVER_DETACHED = "api_server_detached"
+    ADDONS_OUTDATED = "addons_outdated"
 
 
 #: The kinds that are not shown as their value with spaces.
@@ -35,6 +37,8 @@ _LABELS = {
     FindingKind.NODE_TAKES_NO_PODS: "node unschedulable",
     FindingKind.BUDGET_ALLOWS_NO_EVICTION: "PDB blocks evictions",
     FindingKind.BUDGETS_OVERLAP: "PDBs overlap",
+    FindingKind.API_SERVER_DETACHED: "API server outside the cluster",
+    FindingKind.ADDONS_OUTDATED: "add-ons outdated",
     FindingKind.NODE_LEFT_EXCLUDED: "node left out of load balancers",
 }
 
@@ -58,6 +62,8 @@ def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
         FindingKind.POD_LEFT_BEHIND: tuple(p.key for p in seen.left_behind),
         FindingKind.NODE_LEFT_EXCLUDED: tuple(n.node.name for n in seen.nodes if n.left_excluded),
         FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in seen.checks if each.failure),
+        FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*seen.etcd.strays, *seen.detached))),
+        FindingKind.ADDONS_OUTDATED: ("kube-proxy",) if seen.outdated_addons else (),
     }
 
 

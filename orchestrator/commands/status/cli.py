@@ -38,7 +38,10 @@ Wait = Annotated[
         parser=lambda text: duration(text, "--wait"),  # parsed here, so that a playbook fails before its first step
     ),
 ]
-Hosts = Annotated[bool, typer.Option("--hosts", help="Also check each host for pending reboots and unfinished work.")]
+Hosts = Annotated[
+    bool,
+    typer.Option("--hosts", help="Also check each host for pending reboots, unfinished work and stray etcd members."),
+]
 
 #: The exit code of `status --check` if something needs attention.
 FAILED = 20

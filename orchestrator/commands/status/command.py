@@ -9,7 +9,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.emulation import served_trial
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
-from orchestrator.commands.status import unfinished
+from orchestrator.commands.status import control_plane, unfinished
 from orchestrator.commands.status.overview import LockHolder, NewestBackup, Overview, StatusReport, overview
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
@@ -35,7 +35,12 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
         nodes, pods, budgets, workloads,
         server_version=info.version(), etcd_answers=info.etcd_answers(), now=app.clock.wall(),
     )  # fmt: skip
-    trial = served_trial(info.server_settings()) if any(map(_is_api_server, pods)) else None
+    api_servers = [pod for pod in pods if _is_api_server(pod)]
+    settings = info.server_settings() if api_servers else []
+    trial = served_trial(settings)
+    seen = replace(seen, detached=control_plane.detached_api_servers(reader, nodes, api_servers, settings))
+    if api_servers and not trial:  # a trial keeps the old add-ons on purpose
+        seen = replace(seen, outdated_addons=control_plane.old_addons(reader, seen))
     return StatusReport(
         server=app.session.server,
         context=app.session.choice.context,
@@ -100,7 +105,7 @@ def _with_warnings(reader: KubeReader, seen: Overview) -> Overview:
 
 
 def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
-    """Add pending reboots and the unfinished states of hosts. An unreachable host is reported with its error."""
+    """Add pending reboots, stray etcd members and unfinished states. An unreachable host is reported with its error."""
 
     def ask(node: Node) -> RebootNeed:
         app.machines.add_nodes([node])  # its address is known
@@ -110,7 +115,10 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
     answers = attempt_all([each.node for each in report.seen.nodes], ask)
     reboots = {each.item.name: each.value or RebootNeed(required=None, unknown=str(each.error)) for each in answers}
     answering = [each.item.name for each in answers if each.value]
-    return replace(report, reboots=reboots, unfinished=unfinished.with_hosts(app, report.unfinished, answering))
+    states = unfinished.with_hosts(app, report.unfinished, answering)
+    return replace(
+        report, seen=control_plane.with_strays(app, report.seen, answering), reboots=reboots, unfinished=states
+    )
 
 
 def last_backup(app: Connection) -> NewestBackup:

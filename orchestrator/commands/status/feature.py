@@ -6,11 +6,12 @@ from orchestrator.kube import permissions as need
 _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbudgets", "list"), *need.CONTROLLERS)
 #: Without a namespace, so that `status` needs only one role.
 _LOCK = need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True)
+_API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
 
 
 FEATURE = Feature(
     commands=(
         Command("status", "Show a summary of the cluster, and what needs attention", "commands.status.cli:status"),
     ),
-    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK)},
+    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK, *_API_SERVERS)},
 )

@@ -169,6 +169,8 @@ def _etcd_line(etcd: EtcdOverview) -> str:
         details = ["its members are not visible in the API"]
     if etcd.without:
         details.append(f"no member on {names(etcd.without)}")
+    if etcd.strays:
+        details.append(f"a different cluster on {names(etcd.strays)}")
     if not etcd.answers:
         details.append(f"the API server's etcd check {'cannot be read' if etcd.answers is None else 'fails'}")
     return f"{_ETCD[etcd.health]} ({', '.join(details)})"
@@ -205,6 +207,7 @@ def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows:
         if p.move
     ]
     kinds = (
+        list(_control_plane_problems(seen)),
         list(_node_problems(seen.nodes, stopped_runs, at)),
         [f"etcd is {seen.etcd.health.value}"] if seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING) else [],
         [f"health check {each.check.name}: {each.failure}" for each in seen.checks if each.failure],
@@ -215,6 +218,20 @@ def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows:
         left_behind,
     )
     return [line for kind in kinds for line in limited(kind, rows)]
+
+
+def _control_plane_problems(seen: Overview) -> Iterator[str]:
+    for node in seen.etcd.strays:
+        repair = suggest.orchestrator("etcd replace-member", node)
+        yield f"node {node} serves a different etcd cluster, whose writes will be lost. To repair it: {repair}"
+    for node in seen.detached:
+        if node not in seen.etcd.strays:
+            yield (
+                f"the API server on {node} is not an endpoint of the kubernetes Service: it has just stopped, or it "
+                f"serves a different etcd cluster. To check: {suggest.orchestrator('etcd status')}"
+            )
+    if seen.outdated_addons:
+        yield f"{seen.outdated_addons}. To upgrade them: {seen.outdated_addons.remedy}"
 
 
 def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:
@@ -380,6 +397,8 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         backup=schema.BackupShape(iso(status.backup.at), status.backup.name),
         trial=trials.document(status.trial),
         run=status.run,
+        detached_api_servers=list(seen.detached),
+        outdated_kube_proxy=str(seen.outdated_addons.kube_proxy) if seen.outdated_addons else None,
         health_checks=[
             schema.HealthCheckShape(each.check.name, not each.failure, list(each.problems.values()), each.error)
             for each in seen.checks

@@ -17,6 +17,7 @@ from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.maintenance.checks.model import CheckResult
+from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.eviction.budgets import ClosedBudget, closed, with_missing_pods
 from orchestrator.maintenance.eviction.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
 
@@ -116,12 +117,13 @@ class EtcdHealth(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class EtcdOverview:
-    """The state of etcd according to the API. The members themselves are not queried."""
+    """The state of etcd according to the API. The members themselves are only queried with `--hosts`."""
 
     health: EtcdHealth
     answers: bool | None  # the result of the API server's etcd check; None if unknown
     members: tuple[EtcdMember, ...]
     without: tuple[str, ...]  # control plane nodes without an etcd pod, if others have one
+    strays: tuple[str, ...] = ()  # nodes that serve a different etcd cluster; only known with `--hosts`
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +142,8 @@ class Overview:
     missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
     left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
     checks: tuple[CheckResult, ...] = ()  # the user's health checks, and the built-in ones that apply
+    detached: tuple[str, ...] = ()  # nodes whose API server is ready, but is no endpoint of the `kubernetes` Service
+    outdated_addons: OutdatedAddons | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -156,7 +156,7 @@ class MemberShape(Shape):
 
 
 class EtcdShape(Shape):
-    """The state of etcd according to the API server and the static pods. The members are not queried."""
+    """The state of etcd according to the API server and the static pods. Only `--hosts` queries the members."""
 
     #: `healthy`; `degraded`: a member is not ready or missing; `failing`: the API server's check fails; `answers`: the
     #: check passes, but no etcd static pods are visible; `unknown`: the check cannot be read.
@@ -164,6 +164,7 @@ class EtcdShape(Shape):
     api_server_check: bool | None  # The API server's own check of its etcd. Null if it cannot be read.
     members: list[MemberShape]  # The members that the API shows.
     control_planes_without: list[str]  # Control plane nodes without an etcd pod, if others have one.
+    strays: list[str] = []  # Nodes that serve a different etcd cluster. Only found with `--hosts`.
 
 
 class CredentialsShape(Shape):
@@ -239,6 +240,9 @@ class ClusterStatus(Document):
     health_checks: list[HealthCheckShape]  # Your health checks, and the built-in ones that apply to this cluster.
     trial: TrialShape | None = None  # The trial of `upgrade apply --trial`. Null without one.
     run: LockHolderShape | None = None  # Null if no run holds the lock, or you may not read it.
+    #: Nodes whose API server is ready, but is not an endpoint of the `kubernetes` Service.
+    detached_api_servers: list[str] = []
+    outdated_kube_proxy: str | None = None  # The version of kube-proxy, if it is older than the control plane.
 
 
 class FleetStatusRow(FleetRow):

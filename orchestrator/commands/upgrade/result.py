@@ -9,7 +9,7 @@ from orchestrator import suggest
 from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot
 from orchestrator.maintenance.edits import patches
 from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.output.text import count
@@ -32,7 +32,7 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     plan = run.plan
     checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
     headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run.run))}.{checked}"
-    rows = [("Backup", str(reader.local_path(step.params.file))) for step in plan.steps_of(TakeSnapshot.Params)]
+    rows = [("Backup", describe_snapshot(reader, step.params.file)) for step in plan.steps_of(TakeSnapshot.Params)]
     if any(plan.steps_of(VerifyEdits.Params)):
         rows.append(("Manual edits", "kept; to keep them in an upgrade with plain kubeadm, add"))
         rows.append(("", f"--patches {patches.DIRECTORY}"))

@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
@@ -15,7 +17,7 @@ from orchestrator.cluster.topology import identifies_cluster
 from orchestrator.engine import journal, runs
 from orchestrator.engine.host import Host
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.plan import Plan, Step
 from orchestrator.errors import (
     ApiError,
     ApiForbidden,
@@ -30,12 +32,13 @@ from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups.offline_etcd import read_status_offline
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, default_directory
-from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, recorded_hosts
-from orchestrator.maintenance.backups.steps import STAGING, StoreSnapshot, staged_files
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, TakeSnapshot, recorded_hosts
+from orchestrator.maintenance.backups.steps import StoreSnapshot, staged_files
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves
+from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.storage import catalogue, keys, retention
 from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
 from orchestrator.maintenance.storage.destinations.url import (
@@ -102,6 +105,7 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         servers=servers,
         unfinished=unfinished_runs(),
         superseded=superseded,
+        abandoned=_abandoned_on_hosts(app, etcd) if wanted.reason == "scheduled" else (),
         used=_gone(urls),
         lock=lock,
     )
@@ -114,7 +118,22 @@ def destinations(urls: Sequence[str]) -> tuple[str, ...]:
 
 
 def unfinished_runs() -> tuple[str, ...]:
-    return tuple(run.id for run in runs.listing() if not run.over)
+    """Return the runs whose snapshots must be kept: those that have not completed, and those of open trials."""
+    return (*(run.id for run in runs.listing() if not run.over), *_open_trials())
+
+
+def _open_trials() -> list[str]:
+    """Return the runs that started a trial, unless a later run on this machine has ended it."""
+    by_server: dict[str, list[str]] = {}
+    for run in sorted(runs.journals(), key=lambda run: run.started):
+        # `commands.upgrade` declares this step. Its `minor` is empty when it ends a trial.
+        emulated = [msgspec.to_builtins(s.params)["minor"] for s in run.plan.steps() if s.action == "kubeadm.emulate"]
+        trials = by_server.setdefault(str(run.meta.get("server")), [])
+        if any(emulated):
+            trials.append(run.run)
+        elif run.last == "ended" and (emulated or run.plan.kind == "rollback"):
+            trials.clear()
+    return [run for trials in by_server.values() for run in trials]
 
 
 def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) -> tuple[Etcd, bool]:
@@ -282,16 +301,29 @@ def _gone(urls: Sequence[str]) -> tuple[str, ...]:
     return tuple(sorted(gone & stored))
 
 
-def _superseded_plans(server: str) -> tuple[str, ...]:
-    """List the plans of this cluster's scheduled backups that are no longer running and left files here."""
-    # A step of the new run deletes the files under the cluster's lock, so a resumed run cannot interfere.
-    plans: set[str] = set()
+def _earlier_scheduled(server: str) -> Iterator[tuple[journal.Contents, Step[TakeSnapshot.Params]]]:
+    """Yield this cluster's scheduled backups that are no longer running, each with its snapshot step."""
+    # Steps of the new run delete their files under the cluster's lock, so a resumed run cannot interfere.
     for run in runs.journals():
-        snapshots = run.plan.steps_of(TakeSnapshot.Params) if run.plan.kind == planner.KIND else ()
-        scheduled = {step.params.plan for step in snapshots if step.params.reason == "scheduled"}
-        if run.meta.get("server") == server and not journal.locked(runs.directory(run.run)):
-            plans |= {plan for plan in scheduled if staged_files(default_directory() / STAGING, plan)}
-    return tuple(sorted(plans))
+        is_ours = run.plan.kind == planner.KIND and run.meta.get("server") == server
+        if is_ours and not journal.locked(runs.directory(run.run)):
+            yield from ((run, s) for s in run.plan.steps_of(TakeSnapshot.Params) if s.params.reason == "scheduled")
+
+
+def _superseded_plans(server: str) -> tuple[str, ...]:
+    """List the plans of earlier scheduled backups that left files on this machine."""
+    plans = {step.params.plan for _, step in _earlier_scheduled(server)}
+    return tuple(sorted(plan for plan in plans if staged_files(default_directory() / STAGING, plan)))
+
+
+def _abandoned_on_hosts(app: Connection, etcd: Etcd) -> tuple[tuple[str, str], ...]:
+    """List the node and plan of earlier scheduled backups that left files on a reachable host."""
+    steps = (step for run, step in _earlier_scheduled(app.session.server) if not run.ended and step.node in etcd.hosts)
+    return tuple(
+        (step.node, step.params.plan)
+        for step in steps
+        if step.params.plan in host_facts(app.reader, step.node).job_plans
+    )
 
 
 def _check_local_space(etcd: Etcd, node: str, superseded: Sequence[str]) -> None:
@@ -362,16 +394,23 @@ def result_of_run(app: Connection, urls: Sequence[str], run: str, node: str = ""
 
 
 def prune(
-    repository: Repository, policy: retention.RetentionPolicy, now: float, *, dry_run: bool
+    repository: Repository, policy: retention.RetentionPolicy, now: float, *, dry_run: bool, automatic: bool = False
 ) -> tuple[tuple[str, tuple[retention.RetentionResult, ...]], ...]:
     """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
 
+    With `automatic`, also prune the snapshots that were taken before changes, which are in this user's directory.
     Return what is kept and deleted at each destination.
     """
-    results = []
-    for url in repository.urls:
+    results, urls, local = [], repository.urls, str(default_directory())
+    if automatic and local not in urls and default_directory().is_dir():
+        urls = (*urls, local)
+    for url in urls:
         store = repository.store(url)
         stored = catalogue.read(store).snapshots
+        if url not in repository.urls:
+            stored = tuple(each for each in stored if each.record.reason.startswith("pre-"))
+            if not stored:
+                continue
         whole = {s.record.name for s in stored if not s.wrong}
         decisions = retention.evaluate(
             [s.record for s in stored], policy, now, unfinished=unfinished_runs(), good=whole

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -40,6 +40,7 @@ class BackupRequest:
 
     unfinished: tuple[str, ...] = ()  # runs that have not completed. Their snapshots are kept
     superseded: tuple[str, ...] = ()  # plans of failed runs whose files are no longer needed
+    abandoned: tuple[tuple[str, str], ...] = ()  # node and plan of failed runs that left files on that node
     used: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
     #: The node whose disk holds the run's lock while the API is down or rejects writes, as during an alarm. All runs
     #: then use the same node. "" if the lock is a Lease.
@@ -60,6 +61,9 @@ def backup(request: BackupRequest) -> Plan:
         step = partial(build.step, request.node)
         if request.superseded:
             yield step(steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
+        for node, plan in request.abandoned:
+            tidy = build.step(node, TidyHost.Params(), FILE_S, mark=f"/{plan}")
+            yield replace(tidy, params=TidyHost.Params(plan=plan))
         around: dict[str, Any] = {"hosts": request.hosts, "control_planes": request.servers}
         yield step(TakeSnapshot.Params(file=staged, reason=request.reason, **around, **away), SNAPSHOT_S)
         if request.drill:

@@ -33,8 +33,7 @@ from orchestrator.errors import (
     StoreError,
 )
 from orchestrator.maintenance.backups import recovery_archive
-from orchestrator.maintenance.backups.snapshot_steps import read_record, record_name
-from orchestrator.maintenance.backups.steps import STAGING
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
 from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine
 from orchestrator.maintenance.storage import catalogue, encryption, foreign_snapshots, records
 from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from orchestrator import __version__
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
@@ -25,11 +27,17 @@ from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.snapshots.snapshot import Peer, Snapshot, examine, is_intact
 from orchestrator.maintenance.storage import records
 from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
+from orchestrator.maintenance.storage.encryption import pack
+from orchestrator.maintenance.storage.keys import check_recipients
 from orchestrator.maintenance.storage.records import KeyHash, Part, Record, RecordedHost
 from orchestrator.shell import invocation, script
+from orchestrator.text import names
 from orchestrator.transport.locate import destination_of
 
 DOWNLOAD_S = 1800.0
+#: The local directory of files on their way to a destination.
+STAGING = "staging"
+_ENCRYPTED = ".zst.age"
 
 # `etcdctl snapshot save` takes one endpoint, and waits forever if it does not respond. It writes FILE.part, syncs it
 # and renames it. etcd sends as fast as the client reads, which slows down all other clients. So if systemd can start
@@ -70,8 +78,35 @@ def write_record(path: Path, record: Record) -> None:
     DirectoryStore(path.parent).put_bytes(records.encode(record), path.with_suffix(records.RECORD).name)
 
 
+def encrypted_snapshot(reader: ClusterReader, file: str) -> Path | None:
+    """Return the encrypted form of a run's snapshot; None if there is none, or it is not complete yet."""
+    path = reader.local_file(file + _ENCRYPTED)
+    record = read_record(path)
+    return path if record and record.encrypted else None
+
+
+def readable_snapshot(reader: ClusterReader, file: str) -> Path | None:
+    """Return a run's snapshot in plain form. If it is encrypted, only a restore has one, until its run ends."""
+    return reader.local_file(file) or reader.local_file(f"{STAGING}/{file}")
+
+
+def describe_snapshot(reader: ClusterReader, file: str) -> str:
+    """Return where a run's snapshot is, and which keys can decrypt it."""
+    path = encrypted_snapshot(reader, file)
+    record = read_record(path)
+    return f"{path} ({_encrypted_for(record.recipients)})" if record else str(reader.local_path(file))
+
+
+def _encrypted_for(recipients: Sequence[str]) -> str:
+    shown = [f"{key.split()[0]} …{key[-16:]}" if key.startswith("ssh-") else key for key in recipients]
+    return f"encrypted for {names(shown)}"
+
+
 class TakeSnapshot(Converge):
-    """Take a snapshot of etcd, and keep it on this machine with its record."""
+    """Take a snapshot of etcd, and keep it on this machine with its record.
+
+    The snapshot before a change is encrypted if the settings list recipients. No undo or rollback reads it.
+    """
 
     name = "etcd.snapshot"
     label = "take an etcd snapshot"
@@ -84,6 +119,7 @@ class TakeSnapshot(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         path: str  # the file on this machine
         intact: bool
+        recipients: list[str] = []  # the keys for which it still has to be encrypted
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -93,17 +129,29 @@ class TakeSnapshot(Converge):
         """Check whether the snapshot is here, is intact, and has a record."""
         # A file that this process has verified is not read again, unless it was changed.
         path = reader.local_file(step.params.file)
+        if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
+            return self.Facts(path=str(encrypted), intact=True)
+        recipients = check_recipients(self.tools.backup_recipients) if step.params.reason.startswith("pre-") else ()
         intact = (
             path is not None
             and read_record(path) is not None
             and (self._verified.get(path) == _file_version(path) or is_intact(path))
         )
-        return self.Facts(path=str(path or ""), intact=intact)
+        return self.Facts(path=str(path or ""), intact=intact, recipients=list(recipients))
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.recipients:
+            return Needed(f"save and verify a snapshot, {_encrypted_for(facts.recipients)}")
         return Done(f"verified: {facts.path}") if facts.intact else Needed("save and verify a snapshot")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if not facts.intact:
+            self._take(writer, step, run)
+        if facts.recipients:
+            run.guard()
+            _encrypt(writer, step, tuple(facts.recipients))
+
+    def _take(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         run.guard()
         name = step.params.file.rpartition("/")[2]
         path = f"{STATE}/{step.params.plan}/{name}"
@@ -133,6 +181,25 @@ class TakeSnapshot(Converge):
         host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
         size_bytes, keys, revision = snapshot.size_bytes, snapshot.keys, snapshot.revision
         run.emit("etcd.snapshot", file=str(local), size_bytes=size_bytes, keys=keys, revision=revision)
+
+
+def _encrypt(reader: ClusterReader, step: Step[TakeSnapshot.Params], recipients: tuple[str, ...]) -> None:
+    """Replace a snapshot with its encrypted form. The plain file goes last, so that this can be repeated."""
+    path, record = staged_snapshot(reader, step.params.file)
+    target = path.with_name(path.name + _ENCRYPTED)
+    target.unlink(missing_ok=True)
+    data = msgspec.structs.replace(
+        pack(path, target, level=3, recipients=recipients, sha256=record.sha256), file=target.name
+    )
+    write_record(path, msgspec.structs.replace(record, data=data, recipients=recipients))
+    if (
+        step.params.reason == "pre-restore"
+    ):  # the run compares it with the restored state, then deletes its staged files
+        staged = reader.local_path(f"{STAGING}/{step.params.file}")
+        staged.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path.replace(staged)
+    else:
+        path.unlink()
 
 
 def _file_version(path: Path) -> tuple[int, ...]:

@@ -18,7 +18,7 @@ from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, Ste
 from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
 from orchestrator.maintenance.backups import recovery_archive as recovery
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
-from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, staged_snapshot
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
 from orchestrator.maintenance.storage import catalogue, records, retention
@@ -27,8 +27,6 @@ from orchestrator.maintenance.storage.encryption import measure, memory_file, pa
 from orchestrator.maintenance.storage.records import Part, Record
 from orchestrator.shell import invocation, script
 
-#: The local directory of files on their way to a destination.
-STAGING = "staging"
 _PROBLEM = ".lacks"
 #: Flags that refer to files that a component writes.
 _WRITTEN = re.compile(r"log-(path|file|dir|outputs)$|^(data|wal)-dir$")
@@ -347,7 +345,7 @@ class ApplyRetention(Converge):
 
 def staged_files(directory: Path, plan: str) -> list[Path]:
     """List the staged files of a plan; none if the directory does not exist."""
-    return list(directory.glob(f"*{plan}.*")) if directory.is_dir() else []
+    return list(directory.glob(f"*{plan}[.-]*")) if directory.is_dir() else []
 
 
 class _StagedFilesStep(Converge):

@@ -25,7 +25,6 @@ def take_backups_and_kill_one(simulation):
         simulation.site.revision += 1
         simulation.site.pass_time(3600)
     simulation.kill(f"{FULL_BACKUP} --scheduled", after="collect")
-    simulation.site.machines["cp-1"].left.clear()  # its empty directory stays until that run is resumed or undone
     simulation.site.pass_time(3600)
 
 
@@ -55,6 +54,17 @@ def back_up_and_upgrade(simulation):
     simulation.run("etcd backup --to ./backups")
     simulation.site.revision = LATER_REVISION
     simulation.run("upgrade apply --to 1.37 --yes")
+
+
+def back_up_with_recipients_in_the_settings(simulation):
+    back_up(simulation)
+    simulation.use_settings(f"backup:\n  recipients: [{IDENTITY.to_public()}]\n")
+
+
+def is_restored_without_a_plain_copy(site):
+    return is_restored(site) and [path.suffixes for path in site.kept.rglob("*-before.db*")] == [
+        [".db", ".zst", ".age"]
+    ]
 
 
 def restore(simulation):
@@ -149,6 +159,9 @@ OPERATIONS = {
     ),
     "restore": Operation(RESTORE, is_restored, back_up, site=THREE),
     "restore of an alarm": Operation(RESTORE, is_restored, back_up_during_an_alarm, site=THREE),
+    "restore with recipients": Operation(
+        RESTORE, is_restored_without_a_plain_copy, back_up_with_recipients_in_the_settings
+    ),
     "restore to a new path": Operation(
         f"{RESTORE} --data-dir-mode new-path", is_restored_to_a_new_path, use_local_etcd
     ),

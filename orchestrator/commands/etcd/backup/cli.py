@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator import suggest
-from orchestrator.cli import perform
+from orchestrator.cli import command_line, perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import (
@@ -250,12 +250,15 @@ def prune(
 ) -> None:  # fmt: skip
     """Delete the snapshots that a retention policy does not keep.
 
-    Pinned snapshots and each cluster's last good snapshot are never deleted.
+    Without --from, this includes the snapshots that were taken on this machine before upgrades and restores. Pinned
+    snapshots, those of unfinished runs and open trials, and each cluster's last good snapshot are never deleted.
     """
     policy = retention.parse(keep)
     repository = _repository(source, common)
     now, dry = repository.now(), dry_run is not DryRunChoice.NONE
-    results = backups.prune(repository, policy, now, dry_run=dry)
+    line = command_line.process.line
+    has_from = line is not None and any(word.partition("=")[0] == "--from" for word in line.words)
+    results = backups.prune(repository, policy, now, dry_run=dry, automatic=not has_from)
     text = "\n\n".join(
         report.format_pruned(url, decisions, now, dry_run=dry, wide=common.wide) for url, decisions in results
     )

@@ -31,8 +31,7 @@ from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import KUBELET, PKI, NewMember, kubelet_unit_warning, provider_id_for
 from orchestrator.maintenance.backups.repository import Repository, default_directory
-from orchestrator.maintenance.backups.snapshot_steps import read_record
-from orchestrator.maintenance.backups.steps import STAGING
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine

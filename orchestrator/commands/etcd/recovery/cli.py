@@ -316,5 +316,7 @@ def replace_member(
     if common.dry_run is not DryRunChoice.NONE:  # a dry run asks for no confirmation, which would show the summary
         say(prepared.summary_for(app.cluster_label))
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
+    if outcome.run and (missing := replacements.settle(app, prepared.plan, say)):
+        warn(f"warning: the member was replaced, but {missing}; see `{suggest.orchestrator('status')}`")
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
     perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)

@@ -17,9 +17,11 @@ from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.etcd.preflight import check as preflight
 from orchestrator.commands.etcd.replace_member import plan as planner
 from orchestrator.commands.etcd.replace_member.output import summary
-from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
+from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST, StartMember
+from orchestrator.commands.etcd.replace_member.workloads import exposed_workloads, wait_for_pods
 from orchestrator.commands.etcd.restore.command import PreparedPlan
 from orchestrator.engine import runs
+from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
@@ -155,7 +157,14 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         hosts=recorded_hosts(app, hosts, failed),
     )
     warnings = (f"the member on {node} is a learner that only needs promoting",) if joined else _warnings(state)
-    return PreparedPlan(name, plan, warnings, summary(plan, accept))
+    exposed = exposed_workloads(reader, node) if stops and stacked else ()
+    return PreparedPlan(name, plan, warnings, summary(plan, accept, exposed))
+
+
+def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str:
+    """After a replacement that restarted an API server, wait for its node's pods. Return what is missing, or ""."""
+    restarted = [step.node for step in plan.steps_of(StartMember.Params) if SERVERS[0] in step.params.names]
+    return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else ""
 
 
 def _depends(host: EtcdHost) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from orchestrator import suggest
 from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetDataAside, StopMember
@@ -10,11 +10,12 @@ from orchestrator.commands.etcd.restore.summary import layout
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.components.static_pod_steps import SERVERS
+from orchestrator.output.text import wrapped
 from orchestrator.text import elapsed
 
 
-def summary(plan: Plan, accepted: Collection[str]) -> str:
-    """Return the text above the confirmation."""
+def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) -> str:
+    """Return the text above the confirmation. `exposed` are the workloads that depend on the node's API server."""
     node = next(plan.steps_of(PromoteLearner.Params)).node
     stopped = {name for step in plan.steps_of(StopMember.Params) for name in step.params.names}
     stops_api_server = SERVERS[0] in stopped
@@ -28,7 +29,10 @@ def summary(plan: Plan, accepted: Collection[str]) -> str:
         steps.append("Remove the old member, and add a learner (no undo from here on)")
     steps.append("Promote the learner once it is in sync")
     downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
-    return layout([plan.title, f"Downtime:  {downtime}"], steps, accepted)
+    head = [plan.title, f"Downtime:  {downtime}"]
+    if exposed:
+        head += wrapped(f"Workload downtime: {', '.join(exposed)}, once {node} is NotReady without its API server", 2)
+    return layout(head, steps, accepted)
 
 
 def result_text(plan: Plan, run: str, took_s: float) -> str:

@@ -42,8 +42,8 @@ from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory, open_verified
-from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.backups.steps import STAGING, staged_files
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, recorded_hosts
+from orchestrator.maintenance.backups.steps import staged_files
 from orchestrator.maintenance.components.static_pod_steps import RESTORE, SERVERS
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcds

@@ -30,7 +30,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import BackupError, FactUnreadable, HostError
-from orchestrator.maintenance.backups.snapshot_steps import read_record
+from orchestrator.maintenance.backups.snapshot_steps import read_record, readable_snapshot
 from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
 from orchestrator.maintenance.components.static_pod_steps import (
     Arguments,
@@ -306,9 +306,9 @@ class CompareStates(Converge):
 def _compare(reader: ClusterReader, step: Step[CompareStates.Params]) -> RestoreDiff:
     if not step.params.before:
         return RestoreDiff(unknown="no etcd member responded before the restore")
-    before, after = (reader.local_file(name) for name in (step.params.before, step.params.file))
+    before, after = readable_snapshot(reader, step.params.before), reader.local_file(step.params.file)
     try:
-        record = read_record(before)
+        record = read_record(reader.local_path(step.params.before))
     except BackupError as err:
         return RestoreDiff(unknown=str(err))
     if before is None or after is None or record is None:

@@ -8,6 +8,7 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.restore.checks import RestoredCluster, findings, renewed_leases
+from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.commands.etcd.restore.output import report
 from orchestrator.commands.etcd.restore.steps import (
     CompareStates,
@@ -19,6 +20,9 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError
 from orchestrator.kube.permissions import LEADERS
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backups.snapshot_steps import encrypted_snapshot
+from orchestrator.maintenance.components.addons import outdated_addons
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.snapshots import diff
 from orchestrator.output.run_result import OldDataShape, RestoreReportShape
@@ -37,8 +41,11 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
     if step and (path := comparison_path(app.read_only, step.params.plan)).is_file():
         changes = diff.decode(path.read_bytes(), str(path))
     shown = step.params.shown if step else ()
+    if step and shown and "-i" not in shown and encrypted_snapshot(app.read_only, step.params.before):
+        shown = (*shown, "-i", "KEY_FILE")
     command = str(suggest.orchestrator("etcd diff", changes.before, *shown)) if changes.before and shown else ""
     findings = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
+    findings += _outdated_addons(app.read_only, plan)
     return report(run, step.params.snapshot if step else "", changes, command, findings, _old_data(app, plan))
 
 
@@ -46,6 +53,17 @@ def forget(app: Connection, plan: Plan) -> None:
     """Delete the comparison of the restore whose old data this plan deletes."""
     for name in {s.params.plan for s in plan.steps_of(ForgetOldData.Params)}:
         comparison_path(app.read_only, name).unlink(missing_ok=True)
+
+
+def _outdated_addons(reader: ClusterReader, plan: Plan) -> tuple[Finding, ...]:
+    """Report the add-ons that came back with an older version's snapshot. A trial keeps the old ones on purpose."""
+    running = next((step.params for step in plan.steps_of(KeepKubeadmVersion.Params)), None)
+    version = parse(running.version) if running and not running.emulated else None
+    try:
+        outdated = outdated_addons(reader, version) if version else None
+    except ApiError:  # already reported as ApiUnread
+        return ()
+    return (Finding("OutdatedAddons", Severity.WARNING, CLUSTER, str(outdated), outdated.remedy),) if outdated else ()
 
 
 def _wait_for_findings(

@@ -1,14 +1,19 @@
 """A member that lost its data has started a new, empty cluster at its old address."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.commands.etcd.replace_member.workloads import RETURN_S, exposed_workloads, wait_for_pods
+from orchestrator.commands.status.control_plane import with_strays
 from orchestrator.engine import runs
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.etcd.members import STRAY
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
+from tests.fakes import statuses
 from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.time import FakeClock
 
 pytestmark = pytest.mark.slow
 NODES = ("cp-1", "cp-2", "cp-3")
@@ -112,3 +117,41 @@ def test_restore_suggests_a_replacement_and_does_not_keep_the_stray_for_its_undo
 
     assert "etcd replace-member cp-1" in refusal
     assert snapshot_source() != "cp-1"
+
+
+def test_status_asks_the_hosts_which_cluster_they_serve(cluster):
+    pods = [statuses.etcd(node=name) for name in NODES]
+    seen = statuses.status([statuses.node(name) for name in NODES], pods).seen
+    app = SimpleNamespace(read_only=cluster.site.reader())
+    assert with_strays(app, seen, NODES) == seen
+
+    cluster.site.machines["cp-1"].etcd.lose_disk()
+    cluster.site.pass_time(60)
+    etcd = with_strays(app, seen, NODES).etcd
+
+    assert (etcd.health, etcd.strays) == ("degraded", ("cp-1",))
+
+
+@pytest.mark.parametrize(("own_api_server", "exposed"), [(True, ("shop/lonely",)), (False, ())])
+def test_workloads_are_exposed_if_the_kubelet_uses_its_own_api_server(cluster, own_api_server, exposed):
+    cluster.site.machines["cp-3"].asks_itself = own_api_server
+    pod = statuses.pod("lonely", node="cp-3", controller=None)
+    cluster.site.pods[pod.key] = pod
+
+    assert exposed_workloads(cluster.site.reader(), "cp-3") == exposed
+
+
+@pytest.mark.parametrize(("ready_after_s", "waited_s", "warns"), [(20, 20, False), (999, RETURN_S, True)])
+def test_replacement_waits_for_pods_that_the_node_controller_marked_unready(ready_after_s, waited_s, warns):
+    clock = FakeClock()
+    began = clock.now()
+    crashing = statuses.pod("crashing", ready=False, waiting_reason="CrashLoopBackOff")
+
+    def pods_on(_node):
+        return SimpleNamespace(pods=[crashing, statuses.pod(ready=clock.now() - began >= ready_after_s)])
+
+    reader = SimpleNamespace(node=statuses.node, pods_on=pods_on)
+
+    missing = wait_for_pods(reader, "n1", clock, lambda _: None)
+
+    assert (clock.now() - began, "shop/web-1" in missing) == (waited_s, warns)

@@ -1,0 +1,56 @@
+"""What a lost member means for the pods on its node.
+
+Source: kubeadm, `ControlPlaneKubeletLocalMode`: a control plane node's kubelet uses that node's API server. Without it,
+the node becomes NotReady after 50 s, and the node controller marks its pods as not ready, so they leave their Services.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.clock import Clock
+from orchestrator.errors import ApiError
+from orchestrator.kube.workloads import applications, of_daemon_set
+from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.text import names
+
+#: Source: kubelet, `syncFrequency`: it corrects the status of each pod at least once a minute.
+RETURN_S = 90.0
+PAUSE_S = 1.0
+
+
+def exposed_workloads(reader: ClusterReader, node: str) -> tuple[str, ...]:
+    """Return the workloads, as `namespace/name`, that are down while the node's API server is."""
+    if not host_facts(reader, node).uses_own_api_server:
+        return ()
+    try:
+        pods = [pod for pod in reader.pods() if not (pod.finished or pod.mirror or of_daemon_set(pod))]
+        found = applications(pods, reader.workloads())
+    except ApiError:
+        return (f"those that only run on {node}",)
+    only_here = (each.identity for each in found if [name for name, _ in each.nodes] == [node])
+    return tuple(f"{key.namespace}/{key.name}" for key in only_here)
+
+
+def wait_for_pods(reader: ClusterReader, node: str, clock: Clock, say: Callable[[str], None]) -> str:
+    """Wait until the node's kubelet has reported its pods as ready again. Return what is still missing, or ""."""
+    end, last = clock.now() + RETURN_S, ""
+    while (missing := _missing(reader, node)) and clock.now() < end:
+        if missing != last:
+            say(f"Waiting for the kubelet on {node}: {missing}")
+        last = missing
+        clock.sleep(PAUSE_S)
+    return missing
+
+
+def _missing(reader: ClusterReader, node: str) -> str:
+    try:
+        if not reader.node(node).ready:
+            return "the node is not Ready"
+        pods = reader.pods_on(node).pods
+    except ApiError as err:  # a host with an API server need not be a node
+        return str(err) if err.retryable else ""
+    # A pod that the kubelet itself finds unready has a reason.
+    stale = [pod.key for pod in pods if pod.phase == "Running" and not (pod.ready or pod.waiting_reason or pod.mirror)]
+    return f"pods are not ready: {names(stale)}" if stale else ""
