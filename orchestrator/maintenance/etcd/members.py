@@ -129,13 +129,13 @@ class MemberHash(msgspec.Struct, frozen=True):
     compact_revision: int = 0
 
 
-class _Header(msgspec.Struct, frozen=True):
+class _ResponseHeader(msgspec.Struct, frozen=True):
     cluster_id: int = 0
 
 
 class _Members(msgspec.Struct):
     members: tuple[Member, ...]
-    header: _Header = _Header()
+    header: _ResponseHeader = _ResponseHeader()
 
 
 class _Health(msgspec.Struct):
