@@ -262,7 +262,7 @@ class Member(FakeHost):
         done = self._site.shell.execute(argv)
         return done.returncode, done.stdout, done.stderr
 
-    def _answer(self, query, words):
+    def _answer(self, query, words, stdin):
         self._site.turn()
         if query is ETCD:
             return self._site.told(self.name)
