@@ -42,6 +42,40 @@ def test_scripts_do_not_assume_kubeadms_default_paths():
     assert [name for name in scripts_matching(paths) if not name.startswith(MAY_NAME_DEFAULTS)] == []
 
 
+#: These have a command with sed, awk or grep and YAML or JSON. Parse in Python instead of adding to this list.
+SEARCH_STRUCTURED_TEXT = {
+    "cluster/facts/static_pods.sh",
+    "commands/certificates/list_members.sh",
+    "commands/cluster/runtime.sh",
+    "commands/etcd/rebuild/finish.sh",
+    "commands/etcd/rebuild/install_files.sh",
+    "commands/upgrade/rollback/read_manifests.sh",
+    "commands/upgrade/services/check_flags.sh",
+    "commands/upgrade/services/switch.sh",
+    "commands/upgrade/try_data/ask_server.sh",
+    "commands/upgrade/try_data/try_data.sh",
+    "commands/upgrade/try_data/with_live_snapshot.sh",
+    "maintenance/backups/drill/api_server.sh",
+    "maintenance/backups/drill/read_objects.sh",
+    "maintenance/etcd/list_members.sh",
+    "maintenance/packages/images.sh",
+    "maintenance/system/readiness.sh",
+}
+
+
+def test_no_further_script_searches_yaml_or_json_as_text():
+    """This finds a command that names such a file or a quoted JSON key. It misses a path that is in a variable."""
+    structured = r"""\.(ya?ml|json)\b|\$pods\b|\$kubelet_config\b|"[A-Za-z./]+":"""
+    found = set()
+    for path in ROOT.rglob("*.sh"):
+        code = re.sub(r"(?m)^ *#.*\n", "", path.read_text())
+        commands = re.sub(r"(\\|\|)\n", r"\1", code).splitlines()
+        if any(re.search(r"\b(sed|awk|grep)\b", line) and re.search(structured, line) for line in commands):
+            found.add(str(path.relative_to(ROOT)))
+
+    assert found == SEARCH_STRUCTURED_TEXT
+
+
 def test_no_script_waits_for_every_file_system():
     """A plain `sync` hangs on a network mount whose server is down, and with uutils so does `sync FILE`."""
     assert scripts_matching(r"(^|[;&|({ ])sync(?! -[df])( |;|$)") == {"commands/cluster/power_off.sh"}  # it has to
