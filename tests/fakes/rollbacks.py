@@ -5,7 +5,8 @@ import copy
 import yaml
 
 from orchestrator.cluster.facts.kubeadm import DATA
-from orchestrator.commands.upgrade.rollback.settings import ASK_ABOUT_FLAGS, READ_MANIFESTS
+from orchestrator.commands.upgrade.known_flags import ASK_ABOUT_FLAGS
+from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
 from orchestrator.commands.upgrade.rollback.steps import kept_manifest, rollback_directory
 from tests.fakes.services import section
 

@@ -37,6 +37,15 @@ def finish_the_upgrade_despite_a_kill(journey):
     assert {version for version, _ in journey.site.kubelets().values()} == {f"v{NEW}"}
 
 
+def upgrade_the_restored_addons(journey):
+    refused = journey.run(f"orchestrator upgrade apply --to {NEW}", codes=(20,))
+    journey.run(refused.command_after("upgrade with this command:"))
+
+    journey.site.real.kubectl("-n", "kube-system", "rollout", "status", "daemonset/kube-proxy")
+    proxy = journey.site.real.read("-n", "kube-system", "daemonset/kube-proxy")
+    assert proxy["spec"]["template"]["spec"]["containers"][0]["image"].endswith(f":v{NEW}")
+
+
 STAGES = (
     stages.check_the_setup,
     stages.take_an_encrypted_backup,
@@ -46,6 +55,7 @@ STAGES = (
     finish_the_upgrade_despite_a_kill,
     stages.restore_the_backup,
     stages.delete_the_old_data,
+    upgrade_the_restored_addons,
     stages.replace_a_member_that_lost_its_disk,
 )
 

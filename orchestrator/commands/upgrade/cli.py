@@ -29,6 +29,7 @@ from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import result, summary
 from orchestrator.commands.upgrade.fleet import show_fleet
+from orchestrator.commands.upgrade.kept_flags import with_checked_flags
 from orchestrator.commands.upgrade.managed import check_through_api
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
@@ -242,6 +243,7 @@ def plan(
         raise
     if try_data:
         prepared = with_tried_data(app, prepared, options.accept, say, fetch=True)
+        prepared = with_checked_flags(app.reader, prepared, options.accept)
     took = durations(runs.durations("upgrade"))
     text = summary.plan_screen(
         prepared, took, app.cluster_label, _apply_command(prepared, options), app.clock.wall(), verbose=common.verbose
@@ -352,6 +354,7 @@ def _upgrade(
         raise Refused(f"{prepared.findings[0].text}; nothing was changed", remedy=prepared.findings[0].remedy)
     if try_data and not prepared.unaccepted:
         prepared = with_tried_data(app, prepared, options.accept, log, fetch=not dry_run)
+        prepared = with_checked_flags(app.reader, prepared, options.accept)
     if prepared.unaccepted:
         raise _refusal(app, prepared)
     if text := findings_text(prepared.findings, prepared.accepted, verbose=verbose):

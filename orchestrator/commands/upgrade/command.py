@@ -13,7 +13,7 @@ from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.trial_output import ways_to_end
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade import plan as planner
-from orchestrator.commands.upgrade.edits import read_edits
+from orchestrator.commands.upgrade.edits import kept_flags, next_server_flags, read_edits, with_edits
 from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, KubeadmSetup, UpgradeNode
 from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
@@ -39,8 +39,6 @@ from orchestrator.kube.versions import (
 )
 from orchestrator.maintenance import findings as maintenance_findings
 from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.edits.settings import as_manifest
-from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.etcd.quorum import leading_nodes
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
 from orchestrator.maintenance.machines.add.plan import AddRequest
@@ -188,6 +186,10 @@ def _prepare_kubeadm(
         path, etcd = trials.remaining_path(path, state.planes, state.configuration), replace(etcd, path=())
     elif options.trial:
         path = path or (Stage(state.current, workers=True),)
+    addons = None if options.trial else kubeadm_cluster.find_outdated_addons(reader, state)
+    if addons and not path:  # `kubeadm upgrade apply` on one node brings them up to date
+        first = next(name for name in state.selected if name in state.control_planes)
+        path, state = (Stage(state.current, workers=False),), replace(state, selected=(first,))
     replacements = _replacements(app, options, state, path, files) if replaces and path else ()
     if replaces:
         state = replace(state, selected=tuple(name for name in state.selected if name in state.control_planes))
@@ -206,11 +208,12 @@ def _prepare_kubeadm(
 
     upgrade_nodes = _upgrade_nodes(options, state, path, files, work.targets)
     setup = KubeadmSetup(
-        [_with_edits(node, edits) for node in upgrade_nodes] if options.keeps_edits else upgrade_nodes,
+        [with_edits(node, edits) for node in upgrade_nodes] if options.keeps_edits else upgrade_nodes,
         configuration=state.configuration,
         proxy_server=local_proxy_server(reader, state.planes[0].node) if path else "",
         replacements=replacements,
         trial_since=trial.since if trial else app.clock.wall(),
+        outdated_addons=addons is not None,
         add_first_steps=add_first_steps,
     )
     # kubeadm ignores check names that it does not know.
@@ -242,24 +245,10 @@ def _prepare_kubeadm(
         trial=trial,
         phase=options.trial,
         api_address=options.api_address,
-        next_server_flags=_next_server_flags(situation),
+        addons=addons,
+        next_server_flags=next_server_flags(situation),
+        kept_flags=kept_flags(edits) if options.keeps_edits else {},
     )
-
-
-def _with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
-    """Add the edits that a node keeps. Any control plane node may be the one that upgrades the addons."""
-    own = edits.nodes[node.name].keepable if node.name in edits.nodes else ()
-    addons = edits.addons.keepable if node.control_plane else ()
-    return replace(node, edits=tuple(map(KeptEdit.of, (*own, *addons))))
-
-
-def _next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:
-    servers = {host.node: situation.next_documents(host.node).get(API_SERVER) for host in situation.planes}
-    return {
-        node: tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, server).flags)
-        for node, server in servers.items()
-        if server
-    }
 
 
 def _held_by_trial(state: KubeadmCluster, trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:

@@ -6,13 +6,17 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import disables, load_configuration
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_configuration
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, ClusterEdits
+from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
+from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, ClusterEdits, Situation
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError
 from orchestrator.kube.versions import UpgradePath
 from orchestrator.maintenance.edits import queries, survey
+from orchestrator.maintenance.edits.settings import as_manifest
+from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.edits.survey import Comparison
 
 #: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
@@ -101,3 +105,32 @@ def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration:
     controller = "--as=system:serviceaccount:kube-system:job-controller"
     _, error = queries.dry_run(reader, host.node, job, "create")
     return error or queries.dry_run(reader, host.node, pod, "create", controller)[1]
+
+
+# ---- what follows from them ------------------------------------------------------------------------------------------
+
+
+def with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
+    """Add the edits that a node keeps. Any control plane node may be the one that upgrades the addons."""
+    own = edits.nodes[node.name].keepable if node.name in edits.nodes else ()
+    addons = edits.addons.keepable if node.control_plane else ()
+    return replace(node, edits=tuple(map(KeptEdit.of, (*own, *addons))))
+
+
+def next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:
+    """Return the flags of each control plane node's API server after the upgrade, if they are known."""
+    servers = {host.node: situation.next_documents(host.node).get(API_SERVER) for host in situation.planes}
+    return {
+        node: tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, server).flags)
+        for node, server in servers.items()
+        if server
+    }
+
+
+def kept_flags(edits: ClusterEdits) -> dict[str, tuple[str, ...]]:
+    """Return the flags that any node has added to the API server, the controller manager or the scheduler."""
+    flags: dict[str, set[str]] = {}
+    for edit in (edit for comparison in edits.nodes.values() for edit in comparison.keepable):
+        if edit.target in CONTROL_PLANE and edit.flag and edit.value:
+            flags.setdefault(edit.target, set()).update(f"{edit.flag}={value}" for value in edit.value)
+    return {component: tuple(sorted(found)) for component, found in flags.items()}

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import disables
 from orchestrator.cluster.facts.services import ClusterServices
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade import offers
@@ -31,6 +32,7 @@ from orchestrator.kube.versions import (
     target,
     upgrade_path,
 )
+from orchestrator.maintenance.components.addons import OutdatedAddons, outdated_addons
 from orchestrator.maintenance.components.static_pods import find_misplaced_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
@@ -143,6 +145,13 @@ def find_path(
     oldest = min((k for k in kubelets if k), default=state.current)
     path = upgrade_path(state.current, to, offered | {to}, workers=options.workers, kubelet=min(oldest, state.current))
     return path, missing
+
+
+def find_outdated_addons(reader: ClusterReader, state: KubeadmCluster) -> OutdatedAddons | None:
+    """Return the addons if they are older than every API server, and this upgrade can fix that."""
+    if disables(state.configuration, "proxy") or not set(state.selected) & set(state.control_planes):
+        return None
+    return outdated_addons(reader, state.current)
 
 
 def older_nodes(state: KubeadmCluster) -> tuple[str, ...]:

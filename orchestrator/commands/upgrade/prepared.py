@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.commands.upgrade.options import TrialPhase
@@ -14,7 +14,8 @@ from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import UpgradePath, Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
-from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.components.addons import OutdatedAddons
+from orchestrator.maintenance.findings import Finding, unaccepted, worst_first
 from orchestrator.maintenance.system.command import HostWork
 
 
@@ -38,9 +39,21 @@ class PreparedUpgrade:
     trial: Trial | None = None  # the trial in progress
     phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial
     tried_data: tuple[TriedData, ...] = ()  # the results of the data check
+    addons: OutdatedAddons | None = None  # if they are older than the control plane already
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
     #: Control plane node -> the flags of its API server after the upgrade, if they are known.
     next_server_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: Component -> the flags that were added to it by hand, and are kept.
+    kept_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+
+    def with_findings(self, found: Sequence[Finding], accept: Collection[str]) -> PreparedUpgrade:
+        """Add the findings of a later check."""
+        return replace(
+            self,
+            findings=worst_first([*self.findings, *found]),
+            unaccepted=worst_first([*self.unaccepted, *unaccepted(found, accept)]),
+            accepted=tuple(sorted({*self.accepted, *(f.check for f in found if f.check in accept)})),
+        )
 
     @property
     def loses_edits(self) -> bool:

@@ -36,7 +36,8 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     if any(plan.steps_of(VerifyEdits.Params)):
         rows.append(("Manual edits", "kept; to keep them in an upgrade with plain kubeadm, add"))
         rows.append(("", f"--patches {patches.DIRECTORY}"))
-    rows += _next_steps(run)
+    if not _upgrades_only_addons(run):
+        rows += _next_steps(run)
     rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))
     width = max(len(label) for label, _ in rows) + 1
     return "\n".join([headline, *(f"{label and label + ':':<{width}} {text}" for label, text in rows)])
@@ -50,6 +51,8 @@ def _achievement(run: Contents, cluster: str) -> str:
         return f"Updated {count(len(plan.nodes()), 'host')} of {cluster}"
     if _starts_trial(plan):
         return f"Started a trial of {to} on {cluster}"
+    if _upgrades_only_addons(run):
+        return f"Upgraded the add-ons of {cluster} to {to}"
     nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
     origin = f" from {before}" if before and before != to else ""
     return f"Upgraded {count(len(nodes), 'node')} of {cluster}{origin} to {to}"
@@ -87,6 +90,12 @@ def _workers_block_rollback(run: Contents) -> bool:
     upgraded = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
     joined = any(step.action == "machine.join" for step in plan.steps())
     return (upgraded or joined) and not same_minor
+
+
+def _upgrades_only_addons(run: Contents) -> bool:
+    upgrading = {step.action for step in run.plan.steps()} & _UPGRADING
+    of_trial = any(step.params.emulated is not None for step in run.plan.steps_of(UpgradeWithKubeadm.Params))
+    return upgrading == {"kubeadm.upgrade"} and run.meta.get(FROM_VERSION) == _target(run.plan) and not of_trial
 
 
 def _starts_trial(plan: Plan) -> bool:

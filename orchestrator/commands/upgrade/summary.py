@@ -144,6 +144,8 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
     lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
+    if upgrade.addons:
+        lines += _labelled("Add-ons", f"kube-proxy is only at {upgrade.addons.kube_proxy}; it and CoreDNS are upgraded")
     if kept := _kept_edits(upgrade.plan):
         lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:

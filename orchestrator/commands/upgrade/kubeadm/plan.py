@@ -283,7 +283,9 @@ class KubeadmMethod(UpgradeMethod):
         name, version, steps = node.name, str(to), self.steps
         tidy = self.build.step(name, TidyHost.Params(), FILE_S)
         if not behind(node, to):
-            return [*steps.take_back(name), tidy]
+            # No later health check would see the pods of the new addons.
+            gates = [steps.gate(name, "addons", "daemons", "api")] if self.setup.outdated_addons else []
+            return [*gates, *steps.take_back(name), tidy]
         host = self._os_work.pop(name, HostTask(name, reboot=False))
 
         def work(drain: Step[DrainParams]) -> Steps:

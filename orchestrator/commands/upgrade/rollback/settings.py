@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from posixpath import basename
 
@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.kubeadm import BACKUPS
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.known_flags import unknown_words
 from orchestrator.commands.upgrade.rollback import manifests
 from orchestrator.commands.upgrade.rollback.manifests import OlderManifest
 from orchestrator.errors import Refused
@@ -22,11 +23,8 @@ from orchestrator.kube.versions import Version
 from orchestrator.shell import script
 
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
-ASK_ABOUT_FLAGS = define("rollback-flags", script(__file__, "ask_about_flags.sh"), 120.0)
 #: The value of --accept that skips the flag check.
 UNKNOWN_FLAGS = "unknown-flags"
-#: Flags whose values are names that the binary's help lists.
-_LISTS = ("--feature-gates", "--enable-admission-plugins", "--disable-admission-plugins")
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,20 +159,10 @@ def _list_changes(kept: Mapping[str, OlderManifest]) -> str:
 
 def _unknown_words(
     reader: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
-) -> Iterator[str]:
+) -> list[str]:
     """Ask the older binary about the flags, feature gates and admission plugins that it did not run with."""
     before = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
-    pairs = [word.partition("=")[::2] for word in manifest.flags if word.startswith("--")]
-    flags = [flag for flag, _ in pairs if flag not in before]
-    # Source: KEP-4330: a feature gate may have its component as a prefix, such as `kube:`.
-    items = [item for flag, value in pairs if flag in _LISTS for item in value.split(",") if item]
-    listed = [word for item in items if (word := item.partition("=")[0].rpartition(":")[2].strip()) not in before]
-    if not flags and not listed:
-        return
-    parts = sections(reader.ask(host.node, ASK_ABOUT_FLAGS, manifest.image, name, *flags))
-    if "--" not in parts.text("help"):
+    unknown = unknown_words(reader, host.node, manifest.image, name, manifest.flags, before)
+    if unknown is None:
         say(f"warning: {host.node}: cannot check the flags, because {manifest.image} cannot be run there")
-        return
-    yield from (section.words[0] for section in parts.get("unknown", ()))
-    known = set(re.findall(r"\w+", parts.text("help")))
-    yield from (word for word in listed if word not in known)
+    return unknown or []

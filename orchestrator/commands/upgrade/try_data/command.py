@@ -19,7 +19,6 @@ from orchestrator.commands.upgrade.try_data import facts
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups import recovery_set
-from orchestrator.maintenance.findings import unaccepted, worst_first
 from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE, StageFiles
 from orchestrator.maintenance.packages.steps import PrefetchPackages
 from orchestrator.shell import invocation, script
@@ -52,13 +51,7 @@ def with_tried_data(
             tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
         results.append(facts.without_known(tried, results))
     found = [finding for tried in results for finding in facts.findings(tried)]
-    return replace(
-        upgrade,
-        findings=worst_first([*upgrade.findings, *found]),
-        unaccepted=worst_first([*upgrade.unaccepted, *unaccepted(found, accept)]),
-        accepted=tuple(sorted({*upgrade.accepted, *(f.check for f in found if f.check in accept)})),
-        tried_data=tuple(results),
-    )
+    return replace(upgrade.with_findings(found, accept), tried_data=tuple(results))
 
 
 def _place(plan: Plan, version: str) -> tuple[str, Path | None]:

@@ -7,6 +7,7 @@ import pytest
 from orchestrator.commands.upgrade.trial.record import PATH as TRIAL_OPTIONS
 from orchestrator.engine import runs
 from orchestrator.maintenance.edits.patches import DIRECTORY
+from tests.fakes.rollbacks import NEW_FLAG
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_edits import SERVER_FLAGS, edit_addon, edit_by_hand, has_edits
 
@@ -154,3 +155,26 @@ def test_upgraded_member_of_several_never_starts_a_new_cluster(tmp_path, monkeyp
     Simulation(site, tmp_path / "home", monkeypatch)(APPLY)
 
     assert {machine.edits.flags["etcd"] for machine in site.planes()} == {("--initial-cluster-state=existing",)}
+
+
+def test_kept_flag_that_the_new_binary_does_not_know_is_found_before_any_change(site, run):
+    site.machines["cp-1"].edits.flags["kube-apiserver"] += (f"{NEW_FLAG}=1",)
+
+    refused = run(f"{APPLY} --keep-edits", code=REFUSED)
+
+    assert f"v1.37.2 does not know {NEW_FLAG}" in " ".join(refused.err.split())
+    assert site.changes == []
+
+
+def test_outdated_addons_are_upgraded_with_their_edits_and_without_a_drain(site, run):
+    run(f"{APPLY} --keep-edits")
+    site.addons, site.edited_addons, site.changes[:] = "1.36.3", {}, []  # as after the restore of an old snapshot
+    edit_addon(site, "coredns", role="infra")
+
+    refused = run(APPLY, code=REFUSED)
+    done = run(printed_after("upgrade with this command:", refused.err))
+
+    assert (site.addons, has_edits(site)) == ("1.37.2", True)
+    assert "Upgraded the add-ons" in done.out
+    assert [change for change in site.changes if change[0] == "cordon"] == []
+    assert "Nothing to do" in run(APPLY).err
