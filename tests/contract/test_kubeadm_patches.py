@@ -8,6 +8,7 @@ from orchestrator.maintenance.edits.settings import describe
 from tests.fakes.kubeadmhost import NEW, KubeadmHost
 
 ENCRYPTION = "--encryption-provider-config=/etc/enc/keys.yaml"
+PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
 SIDECAR = {"name": "kms", "image": "example.org/kms:1", "env": [{"name": "TOKEN", "value": "hunter2"}]}
 
 
@@ -45,6 +46,15 @@ def customize_etcd(it):
     del it.container["startupProbe"]
 
 
+def upgraded(host, component):
+    """Upgrade all manifests with patches for their edits, and return one component's container."""
+    found = host.compare()
+    host.install(NEW)
+    host.save(patches.patch_files(found.edits, host.kubeadm()[0].render(found.current, {}), {}))
+    host.write_manifests(patches.DIRECTORY)
+    return host.pod(component)["spec"]["containers"][0]
+
+
 def test_unedited_manifests_have_no_edits_even_for_the_next_kubeadm(host):
     before = host.compare()
     host.install(NEW)
@@ -59,10 +69,7 @@ def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):
     host.edit("etcd", customize_etcd)
     found = host.compare()
 
-    host.install(NEW)
-    kubeadm, _ = host.kubeadm()
-    host.save(patches.patch_files(found.edits, kubeadm.render(found.current, {}), {}))
-    host.write_manifests(patches.DIRECTORY)
+    upgraded(host, "etcd")
 
     assert describe(found.edits) == [
         "etcd",
@@ -88,6 +95,32 @@ def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):
     assert [port.get("name") for port in server["ports"]] == ["probe-port", None]
     assert "--feature-gates=InitialCorruptCheck=true" in host.pod("etcd")["spec"]["containers"][0]["command"]
     assert {(edit.target, edit.path) for edit in host.compare().edits} == {(e.target, e.path) for e in found.edits}
+
+
+def test_edited_flag_of_etcd_3_5_replaces_its_successor(host):
+    flags = ["--experimental-watch-progress-notify-interval=10s", "--experimental-initial-corrupt-check=false"]
+    host.edit("etcd", lambda it: replace_flag(it.container, "--experimental", flags))
+
+    words = upgraded(host, "etcd")["command"]
+
+    assert sorted(word for word in words if "notify" in word or "orrupt" in word) == sorted(flags)
+
+
+def test_other_port_and_admission_plugins_survive(host):
+    def change(it):
+        replace_flag(it.container, "--secure-port", ["--secure-port=8443"])
+        replace_flag(
+            it.container, "--enable-admission", ["--enable-admission-plugins=NodeRestriction,AlwaysPullImages"]
+        )
+        for probe in PROBES:
+            it.container[probe]["httpGet"]["port"] = 8443
+
+    host.edit("kube-apiserver", change)
+
+    server = upgraded(host, "kube-apiserver")
+
+    assert {"--secure-port=8443", "--enable-admission-plugins=NodeRestriction,AlwaysPullImages"} <= {*server["command"]}
+    assert {server[probe]["httpGet"]["port"] for probe in PROBES} == {8443}
 
 
 def test_edit_that_is_also_in_the_configuration_or_a_patch_is_not_reported(host):

@@ -20,7 +20,7 @@ _PROBE_PORT, _NAMED_PORTS_SINCE = "probe-port", (1, 34)
 #: The controller manager had this volume until 1.35.
 _FLEXVOLUME = "flexvolume-dir"
 #: The prefix of an etcd 3.6 flag -> its equivalent in etcd 3.5.
-_ETCD_3_5_FLAGS = {
+ETCD_3_5_FLAGS = {
     "--feature-gates=InitialCorruptCheck=": "--experimental-initial-corrupt-check=",
     "--watch-progress-notify-interval=": "--experimental-watch-progress-notify-interval=",
 }
@@ -97,7 +97,7 @@ def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
     old_words = [str(word) for key in ("command", "args") for word in old.get(key) or ()]
     words = [word for word in container["command"] if not word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
     words += [word for word in old_words if word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
-    for new_start, old_start in _ETCD_3_5_FLAGS.items():
+    for new_start, old_start in ETCD_3_5_FLAGS.items():
         if any(word.startswith(old_start) for word in old_words):
             # With more gates than kubeadm's, the flag stays, and the flag check reports it.
             words = [word if "," in word else word.replace(new_start, old_start) for word in words]

@@ -18,6 +18,7 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
+from orchestrator.maintenance.edits.older_manifests import ETCD_3_5_FLAGS
 from orchestrator.maintenance.edits.settings import (
     COMMAND,
     COREDNS,
@@ -95,11 +96,13 @@ def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     index = component_index(edit.target, pod)
     container, pointer = pod["spec"]["containers"][index], f"/spec/containers/{index}"
     # Many flags accumulate their values if they are repeated, so kubeadm's own value has to go.
+    # So does its successor: etcd 3.6 exits if it gets both. Source: etcd 3.6, `embed/config.go`, `Validate`.
+    successors = tuple(new for new, old in ETCD_3_5_FLAGS.items() if old == f"{edit.flag}=")
     old = [
         (f"{pointer}/{key}/{position}", word)
         for key in ("command", "args")
         for position, word in enumerate(container.get(key) or ())
-        if word.partition("=")[0] == edit.flag
+        if word.partition("=")[0] == edit.flag or word.startswith(successors)
     ]
     new = [f"{edit.flag}={value}" for value in edit.value or ()]
     for place, word in reversed(old):
