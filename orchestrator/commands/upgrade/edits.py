@@ -17,7 +17,7 @@ from orchestrator.kube.versions import UpgradePath
 from orchestrator.maintenance.edits import queries, survey
 from orchestrator.maintenance.edits.settings import as_manifest
 from orchestrator.maintenance.edits.steps import KeptEdit
-from orchestrator.maintenance.edits.survey import Comparison
+from orchestrator.maintenance.edits.survey import FoundEdits
 
 #: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
 _SKIPS_DISABLED_SINCE = (1, 32)
@@ -41,10 +41,10 @@ def read_edits(
     try:
         return _with_addons(found, reader, host, configuration, patches, skips_disabled=skips_disabled)
     except (FactUnreadable, HostError) as err:
-        return replace(found, addons=Comparison(problem=str(err)))
+        return replace(found, addons=FoundEdits(problem=str(err)))
 
 
-def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> Comparison:
+def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> FoundEdits:
     try:
         files = queries.read_files(reader, host.node, patches)
         found = survey.compare_kubelet(files, kubelet)
@@ -52,11 +52,11 @@ def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches:
             return found
         if host.kubeadm is None or (host.server and host.kubeadm.line < host.server.line):
             problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.server}"
-            return found | Comparison(problem=problem, remedy=f"install kubeadm {host.server} on {host.node}")
+            return found | FoundEdits(problem=problem, remedy=f"install kubeadm {host.server} on {host.node}")
         kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
         return survey.compare_static_pods(kubeadm, files) | found
     except (FactUnreadable, HostError) as err:
-        return Comparison(problem=str(err), remedy=err.remedy)
+        return FoundEdits(problem=str(err), remedy=err.remedy)
 
 
 def _with_addons(

@@ -41,7 +41,7 @@ _SUFFIX = "~edits"
 #: Source: kubeadm 1.31 to 1.37, `util/patches`. It knows `kubeproxydaemonset` since 1.37.
 _PATCH_TARGETS = {KUBELET: "kubeletconfiguration", COREDNS: "corednsdeployment", KUBE_PROXY: "kubeproxydaemonset"}
 _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategic))?.*\.(?:yaml|json)")
-_HEADER = f"# Written by `orchestrator upgrade`. To use it with kubeadm: kubeadm upgrade ... --patches {DIRECTORY}\n"
+_HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {DIRECTORY}\n"
 
 
 def is_generated(name: str) -> bool:

@@ -17,7 +17,7 @@ from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document, E
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class FoundEdits:
     """How the files of a node, or the addons, differ from what kubeadm would write."""
 
     edits: tuple[Edit, ...] = ()  # all that kubeadm would overwrite
@@ -33,9 +33,9 @@ class Comparison:
         """The edits that patches can repeat."""
         return tuple(edit for edit in self.edits if edit not in self.unkeepable)
 
-    def __or__(self, other: Comparison) -> Comparison:
+    def __or__(self, other: FoundEdits) -> FoundEdits:
         """Combine the comparisons of different targets."""
-        return Comparison(
+        return FoundEdits(
             (*self.edits, *other.edits),
             (*self.unkeepable, *other.unkeepable),
             {**self.current, **other.current},
@@ -53,38 +53,38 @@ def kubeadm_of(reader: ClusterReader, node: str, version: str, files: NodeFiles)
     return Kubeadm(reader, node, version, reader.kubeadm_configuration(), files.manifests["kube-apiserver"])
 
 
-def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> Comparison:
+def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
     """Compare a node's static pods. They may be older than its kubeadm, as during a trial."""
     current = {target: document for target, document in files.documents.items() if target != KUBELET}
     if invalid := sorted(files.manifests.keys() - current.keys()):
-        return Comparison(problem=f"{invalid[0]}.yaml is not a valid pod")
+        return FoundEdits(problem=f"{invalid[0]}.yaml is not a valid pod")
     planned, default = _render_both(kubeadm, current, files.patches)
     edits = [
         edit
         for target, pod in current.items()
         for edit in find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
     ]
-    return _with_patches_tried(kubeadm, Comparison(tuple(edits), current=current, planned=planned), files.patches)
+    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), current=current, planned=planned), files.patches)
 
 
-def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> Comparison:
+def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
     """Compare a kubelet's configuration with the ConfigMap, from which kubeadm writes it."""
     # Source: kubeadm 1.34, `WriteKubeletConfigFiles`.
     default = load_configuration(cluster_configuration)
     if files.kubelet is None or not default:
-        return Comparison()
+        return FoundEdits()
     try:
         planned = patches.patched_kubelet(default, files.patches)
     except ValueError as err:
-        return Comparison(problem=str(err))
+        return FoundEdits(problem=str(err))
     edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))
     with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, {}, {}))
-    return Comparison(edits, (), {KUBELET: files.kubelet}, {KUBELET: planned}, {KUBELET: with_edits})
+    return FoundEdits(edits, (), {KUBELET: files.kubelet}, {KUBELET: planned}, {KUBELET: with_edits})
 
 
 def compare_addons(
     kubeadm: Kubeadm, current: Mapping[str, Document], own: PatchFiles
-) -> tuple[Comparison, dict[str, str]]:
+) -> tuple[FoundEdits, dict[str, str]]:
     """Compare addons. Also return why the API server would reject kubeadm's, by name."""
     planned, default = _render_both(kubeadm, current, own)
     edits, rejected = [], {}
@@ -100,7 +100,7 @@ def compare_addons(
         # The addon of another version also differs wherever kubeadm has changed, which shows in the field's manager.
         is_same_version = not any(edit.name == "image" for edit in found)
         edits += [edit for edit in found if is_same_version or _is_set_by_hand(edit, addon)]
-    return _with_patches_tried(kubeadm, Comparison(tuple(edits), current=current, planned=planned), own), rejected
+    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), current=current, planned=planned), own), rejected
 
 
 def lost_despite(kubeadm: Kubeadm, edits: Sequence[Edit], files: PatchFiles) -> tuple[dict[str, Document], list[Edit]]:
@@ -123,7 +123,7 @@ def _render_both(
     return planned, kubeadm.render(targets, {}, extras=False) if own or kubeadm.has_extras(targets) else planned
 
 
-def _with_patches_tried(kubeadm: Kubeadm, found: Comparison, own: PatchFiles) -> Comparison:
+def _with_patches_tried(kubeadm: Kubeadm, found: FoundEdits, own: PatchFiles) -> FoundEdits:
     try:
         rendered, lost = lost_despite(kubeadm, found.edits, patches.patch_files(found.edits, found.planned, own))
     except FactUnreadable:  # an edit has a type that kubeadm rejects, so the kubelet has rejected it too

@@ -73,7 +73,7 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class FoundEdits:
     """Both copies of a workload."""
 
     kubectl: Outcome
@@ -88,7 +88,7 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    comparisons: list[Comparison]
+    comparisons: list[FoundEdits]
     refusal: Run | None  # the drain without --despite, if the forecast says that it stops
     changed_by_refusal: list[str]
     drain: Run | None
@@ -124,7 +124,7 @@ def compare(plane, client, workloads, directory):
             outcomes = _outcomes_after_recovery(client, recorder, kubectl_copies + our_copies)
 
             comparisons = [
-                Comparison(outcomes[theirs], outcomes[ours], forecasts[ours], drained=ours in drained)
+                FoundEdits(outcomes[theirs], outcomes[ours], forecasts[ours], drained=ours in drained)
                 for theirs, ours in zip(kubectl_copies, our_copies, strict=True)
             ]
             return Batch(comparisons, refusal, changed_by_refusal, drain)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.edits.survey import Comparison
+from orchestrator.maintenance.edits.survey import FoundEdits
 from orchestrator.maintenance.findings import Finding
 
 if TYPE_CHECKING:
@@ -29,8 +29,8 @@ ADDON_SECTIONS = {"coredns": "dns", "kube-proxy": "proxy"}
 class ClusterEdits:
     """How a cluster differs from what kubeadm would write, and which of kubeadm's objects it would not accept."""
 
-    nodes: Mapping[str, Comparison] = field(default_factory=dict)  # the nodes that are upgraded
-    addons: Comparison = field(default_factory=Comparison)
+    nodes: Mapping[str, FoundEdits] = field(default_factory=dict)  # the nodes that are upgraded
+    addons: FoundEdits = field(default_factory=FoundEdits)
     kubelets_compared: bool = True  # false if this user may not read the cluster's kubelet configuration
     absent_addons: tuple[str, ...] = ()  # those that kubeadm would install
     rejected_addons: Mapping[str, str] = field(default_factory=dict)  # name -> the API server's message
@@ -127,5 +127,5 @@ class Situation:
 
     def next_documents(self, node: str) -> Mapping[str, Document]:
         """Return a node's static pods and kubelet configuration after the upgrade, as far as they are known."""
-        comparison = self.edits.nodes.get(node, Comparison())
+        comparison = self.edits.nodes.get(node, FoundEdits())
         return comparison.with_edits if self.keeps_edits else comparison.planned

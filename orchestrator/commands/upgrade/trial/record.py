@@ -11,6 +11,7 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.timeouts import KUBEADM_S
+from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.edits.queries import read_file
@@ -56,7 +57,7 @@ def read_options(reader: ClusterReader, control_planes: Iterable[str], trial: Tr
     for node in control_planes:
         if text := read_file(reader, node, PATH):
             try:
-                stored = msgspec.json.decode(text, type=TrialOptions)
+                stored = decoder(TrialOptions).decode(text)
             except msgspec.MsgspecError as err:
                 remedy = "delete that file, and pass the trial's options again, such as --patches or --keep-edits"
                 raise FactUnreadable(f"{node}: cannot parse {PATH}: {err}", remedy=remedy) from err

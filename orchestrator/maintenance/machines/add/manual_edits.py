@@ -14,7 +14,7 @@ from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.edits.patches import patch_files
 from orchestrator.maintenance.edits.queries import read_files
 from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_index
-from orchestrator.maintenance.edits.survey import Comparison, compare_static_pods, kubeadm_of
+from orchestrator.maintenance.edits.survey import FoundEdits, compare_static_pods, kubeadm_of
 from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, for_new_node
 
 _SERVER = "kube-apiserver"
@@ -25,7 +25,7 @@ _EXISTING = "--initial-cluster-state=existing"
 class ManualEdits:
     """How the static pods of a node differ from those that `kubeadm join` would write."""
 
-    comparison: Comparison
+    comparison: FoundEdits
     node: str
 
     @property
@@ -65,7 +65,7 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
     try:
         comparison = compare_static_pods(kubeadm_of(reader, node, version, files), files)
     except FactUnreadable as err:
-        comparison = Comparison(problem=str(err))
+        comparison = FoundEdits(problem=str(err))
     encrypts = _SERVER in files.manifests and files.manifests[_SERVER].flag(ENCRYPTION_FLAG)
     if encrypts and not _will_encrypt(reader, comparison):
         edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
@@ -76,7 +76,7 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
     return ManualEdits(comparison, node)
 
 
-def _will_encrypt(reader: ClusterReader, comparison: Comparison) -> bool:
+def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
     if _SERVER in comparison.with_edits:
         return bool(as_manifest(_SERVER, comparison.with_edits[_SERVER]).flag(ENCRYPTION_FLAG))
     # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.

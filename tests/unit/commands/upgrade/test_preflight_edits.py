@@ -9,7 +9,7 @@ from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.edits.settings import KUBELET, Edit
-from orchestrator.maintenance.edits.survey import Comparison
+from orchestrator.maintenance.edits.survey import FoundEdits
 from orchestrator.maintenance.findings import Severity, findings_text
 from tests.fakes.situations import CONFIG, CONFIGURATION, found, only, plane, situation, worker
 from tests.fakes.static_pods import static_pod
@@ -21,7 +21,7 @@ AUDIT = Edit(SERVER, ("--audit-log-path",), ["/var/log/audit"])
 
 def test_edit_is_listed_once_for_all_nodes_that_share_it():
     own = Edit("etcd", ("--quota-backend-bytes",), ["1"])
-    nodes = {"cp1": Comparison((AUDIT, own)), "cp2": Comparison((AUDIT,))}
+    nodes = {"cp1": FoundEdits((AUDIT, own)), "cp2": FoundEdits((AUDIT,))}
 
     text = findings_text(found(situation(plane(), plane("cp2"), edits=ClusterEdits(nodes)), "EditedManifests"), ())
 
@@ -38,7 +38,7 @@ def test_edit_is_listed_once_for_all_nodes_that_share_it():
     ],
 )
 def test_edit_that_no_patch_can_keep_blocks_the_upgrade_even_with_keep_edits(edit, hint):
-    made = situation(edits=ClusterEdits(addons=Comparison((edit,), (edit,))), keeps_edits=True)
+    made = situation(edits=ClusterEdits(addons=FoundEdits((edit,), (edit,))), keeps_edits=True)
 
     assert hint in only(made, "EditedAddons").remedy
 
@@ -53,7 +53,7 @@ def test_kubelets_cannot_keep_their_settings_without_the_clusters():
 def test_kept_settings_that_the_new_version_rejects_are_reported_with_their_file():
     flag = Edit("etcd", ("--experimental-compact-hash-check-enabled",), ["true"])
     gate = {KUBELET: {"featureGates": {"SidecarContainers": True}}}
-    nodes = {"cp1": Comparison((flag,)), "w1": Comparison(planned={KUBELET: {}}, with_edits=gate)}
+    nodes = {"cp1": FoundEdits((flag,)), "w1": FoundEdits(planned={KUBELET: {}}, with_edits=gate)}
     made = situation(edits=ClusterEdits(nodes), to=(parse("v1.37.2"),))
 
     kept = replace(made, keeps_edits=True)
@@ -73,7 +73,7 @@ def data_settings(now, then, *, stacked=True, **changes):
     host = plane()
     manifests = {name: each for name, each in host.manifests.items() if stacked or name != "etcd"}
     host = replace(host, manifests=manifests | {SERVER: Manifest(SERVER, yaml.safe_dump(now))})
-    comparison = Comparison(planned={SERVER: then} if then else {})
+    comparison = FoundEdits(planned={SERVER: then} if then else {})
     findings = found(situation(host, worker(), edits=ClusterEdits({"cp1": comparison}), **changes), "DataSettings")
     assert all(finding.severity is Severity.FORBIDDEN for finding in findings)
     return [line for finding in findings for line in finding.detail.splitlines()]

@@ -4,7 +4,7 @@ import yaml
 
 from orchestrator.maintenance.edits.patches import apply_json_patch
 from orchestrator.maintenance.edits.settings import Edit, as_manifest
-from orchestrator.maintenance.edits.survey import Comparison
+from orchestrator.maintenance.edits.survey import FoundEdits
 from orchestrator.maintenance.machines.add.manual_edits import ManualEdits
 from tests.fakes.static_pods import static_pod
 
@@ -22,7 +22,7 @@ def test_patch_fits_the_manifest_of_a_joining_etcd_member():
     )
     edit = Edit("etcd", ("--listen-client-urls",), [f"https://{OLD}:12379"])
 
-    [patch] = ManualEdits(Comparison((edit,), planned={"etcd": planned}), "cp-1").patches(OLD, NEW).values()
+    [patch] = ManualEdits(FoundEdits((edit,), planned={"etcd": planned}), "cp-1").patches(OLD, NEW).values()
 
     patched = as_manifest("etcd", apply_json_patch(joining, yaml.safe_load(patch)))
     assert patched.flag("listen-client-urls") == f"https://{NEW}:12379"
@@ -32,6 +32,6 @@ def test_patch_fits_the_manifest_of_a_joining_etcd_member():
 def test_edit_that_no_patch_can_repeat_is_named():
     edit = Edit("etcd", ("command",), ["sh", "-c"])
 
-    [warning] = ManualEdits(Comparison((edit,), unkeepable=(edit,)), "cp-1").warnings
+    [warning] = ManualEdits(FoundEdits((edit,), unkeepable=(edit,)), "cp-1").warnings
 
     assert "etcd command" in warning
