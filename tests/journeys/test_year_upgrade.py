@@ -1,5 +1,7 @@
 """The first half of a year on a customized cluster: an upgrade, and recovery from what goes wrong after it."""
 
+import re
+
 import pytest
 
 from tests.journeys import customized, stages
@@ -38,7 +40,8 @@ def finish_the_upgrade_despite_a_kill(journey):
 
 
 def upgrade_the_restored_addons(journey):
-    refused = journey.run(f"orchestrator upgrade apply --to {NEW}", codes=(20,))
+    status = journey.run("orchestrator status --check", codes=(20,))
+    refused = journey.run(re.search("orchestrator upgrade apply .*", status.text)[0], codes=(20,))
     journey.run(refused.command_after("upgrade with this command:"))
 
     journey.site.real.kubectl("-n", "kube-system", "rollout", "status", "daemonset/kube-proxy")
