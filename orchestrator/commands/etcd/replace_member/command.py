@@ -29,7 +29,7 @@ from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.components.static_pod_steps import SERVERS, parse_static_pods, query_words
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd import status as etcds
-from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_services
+from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_foreign_data, refuse_services
 from orchestrator.maintenance.etcd.member_changes import MemberParams, refuse_own_api_server
 from orchestrator.maintenance.etcd.members import (
     NOSPACE,
@@ -234,6 +234,7 @@ def _read_state(
     hosts = etcds.mark_strays(found)
     host = hosts.pop(node)
     refuse_services(host)
+    refuse_foreign_data(host)
     if services and not host.managed:
         others = ", ".join(name for name, other in hosts.items() if other.managed)
         what = "its etcd is not a systemd service" if host.how else "it has no etcd member"

@@ -30,6 +30,7 @@ def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) 
     steps.append("Promote the learner once it is in sync")
     downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
     head = [plan.title, f"Downtime:  {downtime}"]
+    head += [f"Data:      {step.params.data} on {node}" for step in plan.steps_of(SetDataAside.Params)]
     if exposed:
         head += wrapped(f"Workload downtime: {', '.join(exposed)}, once {node} is NotReady without its API server", 2)
     return layout(head, steps, accepted)

@@ -27,6 +27,11 @@ from orchestrator.text import without_passwords
 FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
 #: Leaves nothing behind, so a dry run may run it.
 TRY_DATA = define("try data", script(__file__, "try_data.sh"), 1800.0)
+#: The flags that decide which objects a server reads and accepts. Others may contain secrets, and stay on the host.
+_TRIED_FLAGS = (
+    "--feature-gates=", "--runtime-config=", "--service-cluster-ip-range=", "--service-node-port-range=",
+    "--etcd-prefix=", "--allow-privileged=",
+)  # fmt: skip
 _PULL_IMAGES = script(__file__, "pull_images.sh")
 
 
@@ -46,7 +51,7 @@ def with_tried_data(
             if program:
                 tried = facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, "", "", "", stdin=program))
             else:
-                tried = _try_image(app, upgrade.plan, node, version, say, fetch=fetch)
+                tried = _try_image(app, upgrade, node, version, say, fetch=fetch)
         except HostError as err:
             tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
         results.append(facts.without_known(tried, results))
@@ -67,7 +72,7 @@ def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
 
 
 def _try_image(
-    app: Connection, plan: Plan, node: str, version: str, say: Callable[[str], None], *, fetch: bool
+    app: Connection, upgrade: PreparedUpgrade, node: str, version: str, say: Callable[[str], None], *, fetch: bool
 ) -> TriedData:
     parts = sections(app.reader.ask(node, FIND_IMAGE, version))
     image, manifest = parts.text("wanted"), parts.text("manifest")
@@ -79,10 +84,11 @@ def _try_image(
             why = f"a dry run does not pull the image, but `{check}` does"
             return facts.not_tried(version, node, why)
         say(f"Pulling the {version} images on {node}")
-        if why := _fetch(app, plan, node, version, image):
+        if why := _fetch(app, upgrade.plan, node, version, image):
             return facts.not_tried(version, node, f"could not pull the images: {why}")
     keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
-    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets))
+    flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_TRIED_FLAGS)]
+    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets, *flags))
 
 
 def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:

@@ -1,4 +1,5 @@
 # Have a new API server read a copy of the cluster's data. Then check the objects that failed with the current one.
+# $1 … the flags of the new server; without any, it gets those of the current one
 # Runs after: maintenance/etcd/with_member.sh
 # Runs after: commands/upgrade/try_data/with_live_snapshot.sh
 # Runs after: maintenance/backups/drill/with_etcd.sh
@@ -14,6 +15,8 @@ at_exit 'kill_server "$server"'
 objects=$(mktemp -d /dev/shm/orchestrator-try.XXXXXX) || exit
 configure_curl
 present=$program
+cp flags present.flags; cp flags new.flags
+[ $# = 0 ] || printf '%s\n' "$@" > new.flags
 answers() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
 alive() { kill -0 "$server" 2> /dev/null; }
 # `within SECONDS PATH…` waits until the server answers at all paths.
@@ -32,6 +35,7 @@ within() {
 restart() {
   role=$1
   kill_server "$server"
+  cp "$role.flags" flags
   program=$dir/next-server
   set -- --enable-priority-and-fairness=false
   [ "$role" = new ] || program=$present

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from orchestrator.commands.upgrade.trial.record import PATH as TRIAL_OPTIONS
+from orchestrator.commands.upgrade.try_data.command import TRY_DATA
 from orchestrator.engine import runs
 from orchestrator.maintenance.edits.patches import DIRECTORY
 from tests.fakes.rollbacks import NEW_FLAG
@@ -178,3 +179,16 @@ def test_outdated_addons_are_upgraded_with_their_edits_and_without_a_drain(site,
     assert "Upgraded the add-ons" in done.out
     assert [change for change in site.changes if change[0] == "cordon"] == []
     assert "Nothing to do" in run(APPLY).err
+
+
+@pytest.mark.parametrize(("option", "gates"), [("--keep-edits", ["--feature-gates=Old=true"]), ("", [])])
+def test_data_is_checked_with_the_flags_that_the_new_server_will_have(site, run, option, gates):
+    plane, asked = site.machines["cp-1"], []
+    plane.edits.flags["kube-apiserver"] = ("--feature-gates=Old=true", "--oidc-client-secret=hunter2")
+    plane.part_answers[TRY_DATA] = lambda _image, _keys, _sockets, *flags: (
+        asked.append(list(flags)) or "@@missing curl\n"
+    )
+
+    run(f"upgrade plan --try-data {option} --accept EditedManifests,EditedAddons,RemovedFlags")
+
+    assert asked == [gates]
