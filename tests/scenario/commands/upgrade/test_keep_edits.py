@@ -7,13 +7,15 @@ import pytest
 from orchestrator.commands.upgrade.trial.record import PATH as TRIAL_OPTIONS
 from orchestrator.commands.upgrade.try_data.command import TRY_DATA
 from orchestrator.engine import runs
+from orchestrator.kube.discovery import ResourceType
 from orchestrator.maintenance.edits.patches import DIRECTORY
 from tests.fakes.rollbacks import NEW_FLAG
 from tests.fakes.simulation import Simulation, kubeadm_cluster
-from tests.fakes.site_edits import SERVER_FLAGS, edit_addon, edit_by_hand, has_edits
+from tests.fakes.site_edits import SERVER_FLAGS, edit_addon, edit_by_hand, has_edits, kubeadms_addon
 
 pytestmark = pytest.mark.slow
 APPLY, REFUSED = "upgrade apply --to 1.37 --yes", 20
+DAEMON_SETS = ResourceType("apps", "v1", "daemonsets", "DaemonSet", namespaced=True, verbs=frozenset())
 MAX_PODS = "/etc/patches/kubeletconfiguration.yaml"
 
 
@@ -171,6 +173,7 @@ def test_outdated_addons_are_upgraded_with_their_edits_and_without_a_drain(site,
     run(f"{APPLY} --keep-edits")
     site.addons, site.edited_addons, site.changes[:] = "1.36.3", {}, []  # as after the restore of an old snapshot
     edit_addon(site, "coredns", role="infra")
+    site.custom[DAEMON_SETS] = lambda: [kubeadms_addon("kube-proxy", site.addons)]
 
     refused = run(APPLY, code=REFUSED)
     done = run(printed_after("upgrade with this command:", refused.err))
