@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
+from orchestrator.cluster.facts.emulation import dump_as_kubeadm
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, quorum, serves
@@ -108,14 +111,46 @@ def joins(manifest: str, cluster: str) -> bool:
 
 
 def manifest_for_join(manifest: str, cluster: str) -> str:
-    """Change etcd's manifest so that its member joins an existing cluster. Nothing else changes."""
+    """Change etcd's manifest so that its member joins an existing cluster. No other setting changes."""
+    wanted = {"initial-cluster": cluster, "initial-cluster-state": _STATE}
+
+    def has_wanted_flags(text: str) -> bool:
+        return all(Manifest("etcd", text).flag(name) == value for name, value in wanted.items())
+
+    if has_wanted_flags(manifest):
+        return manifest
+    # Editing the lines keeps the operator's comments, but only works with one flag on each line.
+    edited = _with_edited_lines(manifest, cluster)
+    return edited if has_wanted_flags(edited) else _rewritten(manifest, wanted)
+
+
+def _with_edited_lines(manifest: str, cluster: str) -> str:
     line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster=.*$", re.MULTILINE)
     state = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster-state=.*$", re.MULTILINE)
-    if not line.search(manifest):
-        raise Refused(
-            "etcd.yaml has no --initial-cluster line", remedy="write each flag on its own line, as kubeadm does"
-        )
     ending = "\r" if "\r\n" in manifest else ""
     more = "" if state.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
     text = line.sub(rf"\1\2--initial-cluster={cluster}\2{more}{ending}", manifest, count=1)
     return state.sub(rf"\1\2--initial-cluster-state={_STATE}\2{ending}", text, count=1)
+
+
+def _rewritten(manifest: str, flags: Mapping[str, str]) -> str:
+    parsed = Manifest("etcd", manifest)
+    # etcd ignores its flags if it has a configuration file, and exits if a flag is also set as a variable.
+    # Source: etcd's documentation, "Configuration options".
+    if not parsed.flag("initial-cluster") or parsed.flag("config-file"):
+        raise Refused(
+            "etcd.yaml has no --initial-cluster flag in effect", remedy="pass etcd's settings as flags, as kubeadm does"
+        )
+    pod = copy.deepcopy(parsed.document)
+    container = pod["spec"]["containers"][parsed.spec["containers"].index(parsed.container)]
+    words = iter([*(container.pop("command", None) or ()), *(container.pop("args", None) or ())])
+    kept = []
+    for word in words:
+        name, equals, _ = str(word).partition("=")
+        if not name.startswith("-") or name.lstrip("-") not in flags:
+            kept.append(word)
+        elif not equals:
+            next(words, None)  # its value
+    key = "command" if parsed.container.get("command") else "args"
+    container[key] = [*kept, *(f"--{name}={value}" for name, value in flags.items())]
+    return dump_as_kubeadm(pod)

@@ -368,7 +368,7 @@ def _check_host(state: ClusterState) -> None:
     if host.service:
         _check_service(host, host.service)
     else:
-        membership.manifest_for_join(text, "")
+        membership.manifest_for_join(text, node)  # refuses now if it cannot edit the manifest
     program = host.manifest.version if host.manifest else host.program
     for storage in [parse(s.storage_version or "3.5.0") for s in state.others]:
         if storage and program and program.line < storage.line:

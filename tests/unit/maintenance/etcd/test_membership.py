@@ -1,7 +1,10 @@
 """Quorum checks for replacing an etcd member, and the manifest of a joining member."""
 
+import json
+
 import pytest
 
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus, is_stray, main_cluster, serves
 from orchestrator.maintenance.etcd.membership import (
@@ -176,18 +179,36 @@ def test_only_two_flags_of_a_manifest_change_and_the_rest_stays_to_the_byte(line
 
 
 def test_quotes_and_line_ends_stay_as_they_were():
-    text = '  - "--initial-cluster=x"\r\n  - --name=y\r\n'
+    def manifest(lines):
+        return (HEAD + lines + TAIL).replace("\n", "\r\n")
 
-    assert manifest_for_join(text, ALL) == (
-        f'  - "--initial-cluster={ALL}"\r\n  - "--initial-cluster-state=existing"\r\n  - --name=y\r\n'
+    assert manifest_for_join(manifest('    - "--initial-cluster=x"\n'), ALL) == manifest(
+        f'    - "--initial-cluster={ALL}"\n    - "--initial-cluster-state=existing"\n'
     )
 
 
-def test_a_manifest_whose_flag_is_not_in_a_line_of_its_own_is_refused():
-    with pytest.raises(Refused, match="--initial-cluster") as caught:
-        manifest_for_join(HEAD + "    - --initial-cluster\n    - x\n" + TAIL, ALL)
+@pytest.mark.parametrize(
+    "container",
+    [
+        {"command": ["etcd", "--initial-cluster", "x", "--name", "initial-cluster"]},
+        {"command": ["etcd"], "args": ["-initial-cluster=x", "--initial-cluster-state=new", "--name=initial-cluster"]},
+        {"args": ["--initial-cluster=x", "--name=initial-cluster"]},
+    ],
+)
+def test_manifest_in_any_other_layout_is_rewritten_with_the_same_settings(container):
+    text = json.dumps({"spec": {"containers": [{"name": "sidecar"}, {"name": "etcd", **container}]}})
 
-    assert "on its own line" in caught.value.remedy
+    joining = manifest_for_join(text, ALL)
+
+    flags = (("name", "initial-cluster"), ("initial-cluster", ALL), ("initial-cluster-state", "existing"))
+    assert Manifest("etcd", joining).flags == flags
+    assert ("command" in Manifest("etcd", joining).container) == ("command" in container)
+    assert joins(joining, ALL)
+
+
+def test_manifest_without_the_flag_is_refused():
+    with pytest.raises(Refused, match="--initial-cluster"):
+        manifest_for_join(HEAD + "    - --config-file=/etc/etcd.yaml\n" + TAIL, ALL)
 
 
 FIVE = tuple(member(number, name=f"cp-{number}") for number in range(1, 6))
