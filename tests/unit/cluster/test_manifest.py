@@ -4,8 +4,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
+import yaml
 
-from orchestrator.cluster.facts.host_manifests import HostManifests, parse_host_manifests
+from orchestrator.cluster.facts.host_manifests import MOVED_PREFIX, HostManifests, parse_host_manifests
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.manifest import Manifest, parse_flags, parse_manifests
 from orchestrator.cluster.facts.sections import sections
@@ -128,3 +129,21 @@ def test_scripts_get_no_flag_that_may_be_a_secret_and_no_second_line():
     values = HostManifests(pods=(Manifest(f"{PODS}/kube-apiserver.yaml", text),)).script_values()
 
     assert values == f"kube-apiserver path {PODS}/kube-apiserver.yaml"
+
+
+def test_data_directory_that_a_variable_sets_cannot_be_changed():
+    pod = yaml.safe_load(static_pod("etcd", "--data-dir=$(DATA)", mounts=("/data",)))
+    pod["spec"]["containers"][0]["env"] = [{"name": "DATA", "value": "/data"}]
+
+    with pytest.raises(ValueError, match="variable"):
+        Manifest("etcd", yaml.safe_dump(pod)).with_data_dir("/other")
+
+
+def test_scripts_learn_about_similar_duplicate_and_moved_manifests():
+    pods = (Manifest("/m/backup.yaml", static_pod("etcd-backup")), Manifest("/m/etcd.old", static_pod("etcd")))
+    moved = Manifest("/root/etcd.yaml", static_pod("etcd", "--data-dir=/data", mounts=("/data",)))
+
+    lines = HostManifests(pods, moved={"etcd": (moved,)}).script_values().splitlines()
+
+    assert {"etcd similar-pod etcd-backup", "etcd duplicate /m/etcd.old"} <= set(lines)
+    assert {f"{MOVED_PREFIX}etcd candidate /root/etcd.yaml", f"{MOVED_PREFIX}etcd data-dir /data"} <= set(lines)

@@ -48,14 +48,14 @@ def test_undo_of_a_drain(screen):
 
 @pytest.mark.usefixtures("failed_drain")
 @pytest.mark.parametrize("name", ["undo", "release"])
-def test_undo_is_called_release_only_in_ids_and_json(desk, name):
+def test_undo_is_called_release_only_in_json(desk, name):
     undone = desk.run(name, "last", "-o", "json")
 
     table, listed = desk.run("runs").out, desk.run("runs", "-o", "json").out
     assert undone.code == 0
     assert '"command": "release"' in undone.out
     assert '"outcome": "as it was found"' in undone.out
-    assert re.search(r"^release-\S+ +finished .* undo drain-\S+\ndrain-\S+ +undone ", table, re.MULTILINE)
+    assert re.search(r"^undo-\S+ +finished .* undo drain-\S+\ndrain-\S+ +undone ", table, re.MULTILINE)
     assert '"state": "released"' in listed
 
 

@@ -338,3 +338,11 @@ def test_old_data_is_deleted_only_while_etcd_is_running(plan, now, kind):
     assert isinstance(
         decision_of(actions.ForgetMemberData(), now, step(planner.confirm("r", plan), "member.forget"), {}), kind
     )
+
+
+def test_member_of_another_cluster_stops_before_the_backup():
+    assert steps(planner.replace("cp-3", MEMBER, "cp-2", stray=True))[:4] == [
+        *STOPS,
+        "cp-2 etcd.snapshot",
+        "cp-3 member.aside",
+    ]

@@ -119,3 +119,28 @@ def test_encryption_has_to_be_in_the_configuration_if_kubeadm_cannot_be_asked():
 
     assert data_settings(ENCRYPTED, None) == ["--encryption-provider-config"]
     assert data_settings(ENCRYPTED, None, configuration=configured) == []
+
+
+def test_kubelets_own_settings_are_only_a_warning():
+    made = situation(edits=ClusterEdits({"w1": FoundEdits((Edit(KUBELET, ("maxPods",), 250, 110),))}))
+
+    [warning] = found(made)
+
+    assert (warning.check, warning.severity, warning.where) == ("KubeletSettings", Severity.WARNING, "w1")
+    assert "maxPods: 250 (kubeadm: 110)" in warning.text
+
+
+def test_node_that_could_not_be_compared_blocks_the_upgrade():
+    made = situation(edits=ClusterEdits({"cp1": FoundEdits(problem="no kubeadm", remedy="install it")}))
+
+    failed = only(made, "ManifestsNotCompared")
+
+    assert (failed.severity, failed.where, failed.remedy) == (Severity.ERROR, "cp1", "install it")
+
+
+def test_long_list_of_edits_says_how_many_lines_need_verbose():
+    edits = tuple(Edit(SERVER, (f"--flag-{number}",), ["1"]) for number in range(45))
+    findings = found(situation(edits=ClusterEdits({"cp1": FoundEdits(edits)})), "EditedManifests")
+
+    assert "... and 6 more" in findings_text(findings, (), verbose=False)
+    assert "--flag-44" in findings_text(findings, ())

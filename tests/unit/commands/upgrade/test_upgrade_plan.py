@@ -10,6 +10,8 @@ from orchestrator.commands.upgrade.options import PAUSES, UpgradeOptions, check,
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
+from orchestrator.maintenance.edits.patches import DIRECTORY
+from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strategy
 from orchestrator.maintenance.system.options import SystemOptions
@@ -480,3 +482,12 @@ def test_kube_proxy_gets_its_local_api_address_back_after_kubeadm():
 
     steps = [(step.node, step.action) for step in made.steps() if step.action.startswith("kubeadm.")]
     assert steps == [("cp", "kubeadm.upgrade"), ("cp", "kubeadm.proxy_server"), ("a", "kubeadm.upgrade")]
+
+
+def test_edits_are_patched_before_kubeadm_and_verified_before_the_drain():
+    edited = UpgradeNode("cp", control_plane=True, edits=(KeptEdit("kubelet", ("maxPods",), "0"),))
+
+    made = plan([edited, *workers("a")])
+
+    assert "kubeadm.patches, kubeadm.upgrade, kubeadm.edits, cluster.gate:followed, node.cordon" in shown(made)
+    assert params(made, "kubeadm.upgrade", "options") == [("cp", (f"--patches={DIRECTORY}",)), ("a", ())]

@@ -146,3 +146,9 @@ def test_undo_uses_the_same_lock_as_the_run():
 def test_drill_runs_before_storing_and_is_checked_at_the_end():
     assert actions(drill=True)[:4] == ["etcd.snapshot", "etcd.drill", "etcd.recovery", "etcd.store"]
     assert actions(drill=True)[-2:] == ["etcd.complete", "etcd.complete"]
+
+
+def test_files_of_a_killed_backup_are_removed_from_its_node_first():
+    first, *_ = steps(abandoned=(("cp-1", "backup-0"),))
+
+    assert (first.node, first.action, first.params.plan) == ("cp-1", "host.tidy", "backup-0")

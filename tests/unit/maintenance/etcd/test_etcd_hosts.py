@@ -7,8 +7,16 @@ from msgspec import structs
 
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.host import Disk
-from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.etcd.hosts import OLD_ADDRESS, Etcd, EtcdHost, parse_hash, parse_host
+from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.maintenance.etcd.hosts import (
+    OLD_ADDRESS,
+    Etcd,
+    EtcdHost,
+    Place,
+    parse_hash,
+    parse_host,
+    refuse_foreign_data,
+)
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, parse_etcd
 
 FACTS = CHECKOUT / "tests/facts/hosts"
@@ -386,3 +394,20 @@ def test_a_host_of_another_cluster_is_known_by_its_ca():
     host = EtcdHost("cp-1", ca_sha256="aa")
 
     assert (host.foreign(()), host.foreign(["aa"]), host.foreign(["bb"])) == (False, False, True)
+
+
+def with_entries(*entries):
+    return EtcdHost(
+        "cp-1", place=Place("/data", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=0, entries=entries)
+    )
+
+
+@pytest.mark.parametrize("entries", [(), ("lost+found",), ("member", "notes.txt")])
+def test_empty_directory_and_etcds_data_may_be_moved(entries):
+    assert with_entries(*entries).place.foreign_entries == ()
+    refuse_foreign_data(with_entries(*entries))
+
+
+def test_directory_with_other_files_is_not_moved():
+    with pytest.raises(Refused, match=r"/data .* ca\.key"):
+        refuse_foreign_data(with_entries("ca.key", "lost+found"))
