@@ -8,6 +8,7 @@ from orchestrator.commands.etcd.replace_member import steps as actions
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd.member_changes import MemberParams
+from tests.fakes.static_pods import static_pod
 from tests.fakes.steps import decision_of
 
 MEMBER = MemberParams(
@@ -121,9 +122,9 @@ def test_cleanup_deletes_the_old_data_only_on_that_node(plan):
 # ---- what steps decide by -------------------------------------------------------------------------------------------
 
 BEGUN = {"0/cp-2/etcd.snapshot": {}}
-MANIFEST = "    - --initial-cluster=cp-3=https://198.18.0.3:2380\n"
+MANIFEST = static_pod("etcd", "--initial-cluster=cp-3=https://198.18.0.3:2380")
 ALL = "cp-1=https://198.18.0.1:2380,cp-3=https://198.18.0.3:2380"
-JOINING = f"    - --initial-cluster={ALL}\n    - --initial-cluster-state=existing\n"
+JOINING = static_pod("etcd", f"--initial-cluster={ALL}", "--initial-cluster-state=existing")
 
 
 def step(plan, action, more=""):
