@@ -710,7 +710,7 @@ def test_space_freed_by_the_run_counts(desk):
 
     plan = desk.prepare(reason="scheduled", compress=True)
 
-    assert [step.action for step in plan.steps()][:2] == ["etcd.supersede", "etcd.snapshot"]
+    assert [step.action for step in plan.steps()][:3] == ["etcd.supersede", "host.tidy", "etcd.snapshot"]
 
 
 # ---- what there is ----------------------------------------------------------------------------------------------

@@ -524,7 +524,7 @@ def test_kubeconfig_that_points_to_the_same_node_is_refused(world, desk):
     [
         ("--name=", "--wal-dir=/log\n    - --name=", "--wal-dir", "by hand"),
         ("--name=", "--force-new-cluster\n    - --name=", "--force-new-cluster", "etcd.yaml"),
-        ("--initial-cluster=", "--initial-cluster ", "--initial-cluster", "line"),
+        ("--initial-cluster=", "--initial-cluster ", "--initial-cluster", "as flags"),
         ("etcd:3.6.8-0", "etcd:3.4.9-0", "3.4.9", "image"),
         ("--name=cp-3", "--name=cp-2", "cp-2", "--name"),
         ("--initial-advertise-peer-urls", "--x", "peer URL", "etcd.yaml"),
