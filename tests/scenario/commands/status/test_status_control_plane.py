@@ -33,11 +33,12 @@ def status(tmp_path, monkeypatch, capsys):
     """Returns the exit code of `status --check`, its document and its text, for a cluster at v1.37.2."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
 
-    def run(*, registered=tuple(ADDRESSES), flags=(), kube_proxy="v1.37.2", kubelet="v1.37.2"):
-        pods = [api_server(name, flags) for name in ADDRESSES]
+    def run(*, registered=tuple(ADDRESSES), flags=(), kube_proxy="v1.37.2", kubelet="v1.37.2", managed=False):
+        pods = [] if managed else [api_server(name, flags) for name in ADDRESSES]
+        nodes = [wire.node("worker")] if managed else [control_plane_node(name, kubelet) for name in ADDRESSES]
         template = {"spec": {"containers": [{"image": f"mirror:5000/kube-proxy:{kube_proxy}"}]}}
         slices = wire.listed({"metadata": {}, "endpoints": [{"addresses": [ADDRESSES[n]]} for n in registered or ()]})
-        with Api(nodes=[control_plane_node(name, kubelet) for name in ADDRESSES], pods=pods) as api:
+        with Api(nodes=nodes, pods=pods) as api:
             api.on("GET", "/api/v1/namespaces/kube-system/pods", ok(wire.listed(*pods)))
             api.on("GET", ENDPOINTS, said(403, "forbidden") if registered is None else ok(slices))
             daemon_sets = wire.listed({"metadata": {"name": "kube-proxy"}, "spec": {"template": template}})
@@ -75,6 +76,7 @@ def test_outdated_kube_proxy_needs_attention(status):
         {"registered": ["cp-1"], "flags": ["--endpoint-reconciler-type=none"]},
         {"registered": ["cp-1"], "flags": ["--advertise-address=198.18.0.1"]},
         {"kube_proxy": "latest"},
+        {"kube_proxy": "v1.37.0-eksbuild.2", "managed": True},
         {"kube_proxy": "v1.36.3", "kubelet": "v1.36.3"},
         {"kube_proxy": "v1.36.3", "flags": ["--emulated-version=1.36"]},
     ],
