@@ -111,6 +111,8 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
         *_labelled("API downtime", downtime),
         *_labelled("DATA LOSS" if rollback.losses else "Data loss", ". ".join(rollback.losses) or "none"),
     ]
+    if rollback.data_dir:
+        lines += _labelled("etcd's data", f"{rollback.data_dir} on {names(plan.nodes())} is moved aside and replaced")
     if accepted:
         lines += _labelled("Accepted", ", ".join(map(shown_name, accepted)))
     return "\n".join(lines)

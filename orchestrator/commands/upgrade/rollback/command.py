@@ -44,8 +44,10 @@ from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.components.static_pods import find_other_data
 from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.etcd.status import read_hosts
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
@@ -65,6 +67,7 @@ class PreparedRollback:
     plan: Plan
     losses: tuple[str, ...]  # descriptions of the data that the rollback loses
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
+    data_dir: str = ""  # etcd's data directory, if its contents are replaced
 
 
 def prepare(
@@ -166,7 +169,15 @@ def _prepare_node(
     )
     if request.settings and not cached:
         check_kubectl(reader, node, to, choice.accept)
-    return PreparedRollback(to, rollback(node, to, kept, request), losses, options.api_address)
+    data_dir = _data_directory(reader, node, kept) if kept and data else ""
+    return PreparedRollback(to, rollback(node, to, kept, request), losses, options.api_address, data_dir)
+
+
+def _data_directory(reader: ClusterReader, node: str, kept: RollbackTarget) -> str:
+    """Return the directory that gets etcd's old data, with symlinks resolved. Raise if it has other contents."""
+    hosts, _ = read_hosts(reader, [node])
+    refuse_foreign_data(hosts[node])
+    return hosts[node].data or read_etcd_copy(reader, node, kept.files["etcd"]).data_dir
 
 
 def _concerned(nodes: Sequence[Node], node: str) -> list[str]:

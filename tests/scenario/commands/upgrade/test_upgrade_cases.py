@@ -10,6 +10,7 @@ from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade.rollback import command as rollbacks
+from orchestrator.commands.upgrade.summary import rollback_confirmation
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Wave
@@ -523,6 +524,7 @@ def test_rollback_of_a_single_etcd_member_reports_the_data_loss(site):
     changes, pods = found.losses
     assert "2026-11-24-10-00-00" in changes
     assert "pods" in pods
+    assert "/var/lib/etcd on cp-1" in rollback_confirmation(found, "prod", ())
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
     assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
 
