@@ -34,6 +34,8 @@ FEATURE = Feature(
             result="commands.etcd.recovery.cli:result",
         ),
         "rebuild": Run(undo="commands.etcd.rebuild.plan:undo"),
-        "replace-member": Run(undo="commands.etcd.replace_member.plan:undo"),
+        "replace-member": Run(
+            undo="commands.etcd.replace_member.plan:undo", result="commands.etcd.recovery.cli:replacement_result"
+        ),
     },
 )

@@ -28,7 +28,7 @@ from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore import output as report
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore import verify
-from orchestrator.errors import BadUsage, Interrupted, Locked, OrchestratorError
+from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import bodies
@@ -316,7 +316,25 @@ def replace_member(
     if common.dry_run is not DryRunChoice.NONE:  # a dry run asks for no confirmation, which would show the summary
         say(prepared.summary_for(app.cluster_label))
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
-    if outcome.run and (missing := replacements.settle(app, prepared.plan, say)):
-        warn(f"warning: the member was replaced, but {missing}; see `{suggest.orchestrator('status')}`")
+    code = _wait_for_pods(app, outcome) if outcome.run else 0
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
     perform.finish(app, outcome, common.output, "cared for", shown="repaired", table=text)
+    if code:
+        raise typer.Exit(code)
+
+
+def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
+    """Return what a resumed replacement adds to its result: no JSON fields, the last lines, and the exit code."""
+    text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and app.begun else ""
+    return {}, text, _wait_for_pods(app, outcome)
+
+
+def _wait_for_pods(app: App, outcome: RunOutcome) -> int:
+    """Wait for the pods on the node of a replaced member, and return the exit code."""
+    missing = replacements.settle(app, outcome.plan, discard if app.settings.quiet else say)
+    if not missing:
+        return 0
+    warn(f"error: the member was replaced, but {missing}")
+    warn(f"hint: to see why: {suggest.orchestrator('status')}")
+    warn(f"hint: to wait again: {suggest.orchestrator('resume', outcome.run)}")
+    return GoalNotReached.exit_code

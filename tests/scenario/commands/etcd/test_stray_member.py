@@ -155,3 +155,17 @@ def test_replacement_waits_for_pods_that_the_node_controller_marked_unready(read
     missing = wait_for_pods(reader, "n1", clock, lambda _: None)
 
     assert (clock.now() - began, "shop/web-1" in missing) == (waited_s, warns)
+
+
+def test_replacement_times_out_until_the_pods_are_back(cluster):
+    cluster.site.machines["cp-3"].etcd.lose_disk()
+    pod = statuses.pod("lonely", node="cp-3", controller=None, ready=False)
+    cluster.site.pods[pod.key] = pod
+
+    replaced = cluster.run("etcd replace-member cp-3 --yes -o json", code=30)
+
+    assert pod.key in replaced.err
+    run = json.loads(replaced.out)["run"]
+    cluster.run("resume", run, code=30)
+    del cluster.site.pods[pod.key]
+    cluster.run("resume", run)
