@@ -9,7 +9,7 @@ import platform
 import re
 import secrets
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -159,9 +159,9 @@ def _summary(path: Path) -> RunSummary | None:
     return RunSummary(path.name, state, contents.started, contents.plan.title, over, playbook, step, rollout, cluster)
 
 
-def journals() -> Iterator[Contents]:
-    """Yield the journals of all runs, newest first, without those that cannot be read."""
-    for run in listing():
+def journals(listed: Iterable[RunSummary] | None = None) -> Iterator[Contents]:
+    """Yield the journals of these runs, or of all with the newest first, without those that cannot be read."""
+    for run in listing() if listed is None else listed:
         with contextlib.suppress(BadUsage, FactUnreadable):
             yield journal.read(directory(run.id))
 

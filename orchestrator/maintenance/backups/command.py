@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -57,6 +57,8 @@ _COMPRESSED = 10
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
 
+_ScheduledBackup = tuple[journal.Contents, Step[TakeSnapshot.Params]]
+
 
 # ---- take a snapshot --------------------------------------------------------------------------------------------
 
@@ -85,7 +87,8 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         if not wanted.node:
             raise
         log(f"{err}; using {node} because of --via")
-    superseded = _superseded_plans(app.session.server) if wanted.reason == "scheduled" else ()
+    earlier = list(_earlier_scheduled(app.session.server)) if wanted.reason == "scheduled" else []
+    superseded = _superseded_plans(earlier)
     _check_local_space(etcd, node, superseded)
     _check_destination_space(app.reader, wanted, etcd.hosts[node], log)
     for text in (*_warnings(etcd, node, wanted), *_restore_tool_warnings(app.reader, etcd)):
@@ -105,7 +108,7 @@ def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) 
         servers=servers,
         unfinished=unfinished_runs(),
         superseded=superseded,
-        abandoned=_abandoned_on_hosts(app, etcd) if wanted.reason == "scheduled" else (),
+        abandoned=_abandoned_on_hosts(app, etcd, earlier),
         used=_gone(urls),
         lock=lock,
     )
@@ -119,19 +122,23 @@ def destinations(urls: Sequence[str]) -> tuple[str, ...]:
 
 def unfinished_runs() -> tuple[str, ...]:
     """Return the runs whose snapshots must be kept: those that have not completed, and those of open trials."""
-    return (*(run.id for run in runs.listing() if not run.over), *_open_trials())
+    listed = runs.listing()
+    upgrades = runs.journals(run for run in listed if run.id.startswith(("upgrade-", "rollback-")))
+    return (*(run.id for run in listed if not run.over), *_open_trials(upgrades))
 
 
-def _open_trials() -> list[str]:
+def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
     """Return the runs that started a trial, unless a later run on this machine has ended it."""
     by_server: dict[str, list[str]] = {}
-    for run in sorted(runs.journals(), key=lambda run: run.started):
+    for run in sorted(upgrades, key=lambda run: run.started):
         # `commands.upgrade` declares this step. Its `minor` is empty when it ends a trial.
         emulated = [msgspec.to_builtins(s.params)["minor"] for s in run.plan.steps() if s.action == "kubeadm.emulate"]
+        # Only the rollback of the last control plane node resets kubeadm's configuration.
+        rolls_back_all = any(step.action == "kubeadm.settings" for step in run.plan.steps())
         trials = by_server.setdefault(str(run.meta.get("server")), [])
         if any(emulated):
             trials.append(run.run)
-        elif run.last == "ended" and (emulated or run.plan.kind == "rollback"):
+        elif run.last == "ended" and (emulated or rolls_back_all):
             trials.clear()
     return [run for trials in by_server.values() for run in trials]
 
@@ -301,7 +308,7 @@ def _gone(urls: Sequence[str]) -> tuple[str, ...]:
     return tuple(sorted(gone & stored))
 
 
-def _earlier_scheduled(server: str) -> Iterator[tuple[journal.Contents, Step[TakeSnapshot.Params]]]:
+def _earlier_scheduled(server: str) -> Iterator[_ScheduledBackup]:
     """Yield this cluster's scheduled backups that are no longer running, each with its snapshot step."""
     # Steps of the new run delete their files under the cluster's lock, so a resumed run cannot interfere.
     for run in runs.journals():
@@ -310,15 +317,17 @@ def _earlier_scheduled(server: str) -> Iterator[tuple[journal.Contents, Step[Tak
             yield from ((run, s) for s in run.plan.steps_of(TakeSnapshot.Params) if s.params.reason == "scheduled")
 
 
-def _superseded_plans(server: str) -> tuple[str, ...]:
+def _superseded_plans(earlier: Iterable[_ScheduledBackup]) -> tuple[str, ...]:
     """List the plans of earlier scheduled backups that left files on this machine."""
-    plans = {step.params.plan for _, step in _earlier_scheduled(server)}
+    plans = {step.params.plan for _, step in earlier}
     return tuple(sorted(plan for plan in plans if staged_files(default_directory() / STAGING, plan)))
 
 
-def _abandoned_on_hosts(app: Connection, etcd: Etcd) -> tuple[tuple[str, str], ...]:
+def _abandoned_on_hosts(
+    app: Connection, etcd: Etcd, earlier: Iterable[_ScheduledBackup]
+) -> tuple[tuple[str, str], ...]:
     """List the node and plan of earlier scheduled backups that left files on a reachable host."""
-    steps = (step for run, step in _earlier_scheduled(app.session.server) if not run.ended and step.node in etcd.hosts)
+    steps = (step for run, step in earlier if not run.ended and step.node in etcd.hosts)
     return tuple(
         (step.node, step.params.plan)
         for step in steps

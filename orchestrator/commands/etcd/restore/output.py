@@ -20,6 +20,8 @@ HEADS = {
 }
 #: The most rows in a list, and the most names in a row.
 MOST, NAMES = 20, 3
+#: Stands for the private key in a command. The settings only have public keys.
+KEY_FILE = "KEY_FILE"
 
 
 def report(
@@ -72,6 +74,8 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
         lines.append(f"Not shown: {count(report.routine, 'routine update')} (Leases, Events, node and pod status).")
     if report.diff:
         lines.append(f"All changes: {report.diff} --all")
+    if f"-i {KEY_FILE}" in report.diff:
+        lines.append(f"  Replace {KEY_FILE} with the private key of one of your backup.recipients.")
     yield lines
 
 

@@ -9,7 +9,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.restore.checks import RestoredCluster, findings, renewed_leases
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
-from orchestrator.commands.etcd.restore.output import report
+from orchestrator.commands.etcd.restore.output import KEY_FILE, report
 from orchestrator.commands.etcd.restore.steps import (
     CompareStates,
     ForgetOldData,
@@ -42,7 +42,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
         changes = diff.decode(path.read_bytes(), str(path))
     shown = step.params.shown if step else ()
     if step and shown and "-i" not in shown and encrypted_snapshot(app.read_only, step.params.before):
-        shown = (*shown, "-i", "KEY_FILE")
+        shown = (*shown, "-i", KEY_FILE)
     command = str(suggest.orchestrator("etcd diff", changes.before, *shown)) if changes.before and shown else ""
     findings = _wait_for_findings(app, run, changes, step.params.dead if step else (), say)
     findings += _outdated_addons(app.read_only, plan)

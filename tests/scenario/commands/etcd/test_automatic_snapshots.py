@@ -111,3 +111,23 @@ def test_restore_of_an_older_version_reports_the_outdated_addons(cluster):
 
     assert finding["check"] == "OutdatedAddons"
     assert "orchestrator upgrade apply --to 1.37.2" in finding["remedy"]
+
+
+def test_prune_keeps_the_snapshot_of_a_trial_after_the_rollback_of_one_node(tmp_path, monkeypatch):
+    cluster = Simulation(kubeadm_cluster(planes=3, workers=0), tmp_path, monkeypatch)
+    cluster.run(f"{UPGRADE} --trial")
+    cluster.run("upgrade rollback cp-1 --yes")
+    back_up(cluster)
+
+    cluster.run("etcd prune --keep last=1")
+
+    assert reasons() == ["manual", "pre-upgrade"]
+
+
+def test_report_of_a_restore_explains_the_placeholder_for_the_key(cluster):
+    back_up(cluster, "--to", "./backups")
+    cluster.use_settings(RECIPIENTS)
+
+    text = cluster.run("etcd restore last --from ./backups --yes").out
+
+    assert "backup.recipients" in text.partition("-i KEY_FILE")[2]
