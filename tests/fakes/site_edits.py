@@ -47,12 +47,17 @@ class EditsOnHost(HostPart):
         flags: Component -> flags that its manifest has in addition to kubeadm's.
         kubelet: Settings that its kubelet has in addition to the cluster's.
         ignores_patches: Its kubeadm shows the effect of patches in a dry run, but does not apply them.
+        rejects: Gets the patches, and returns whether its kubeadm fails.
+        etcd_variables: The `extraEnvs` of etcd in kubeadm's configuration.
+        directories: Those that patches were saved in, which may be empty.
     """
 
     def __init__(self, machine):
         super().__init__(machine)
         self.flags, self.kubelet = {}, {}
         self.ignores_patches = False
+        self.rejects = lambda _: False
+        self.etcd_variables, self.directories = {}, set()
 
     def answers(self):
         return {
@@ -66,6 +71,7 @@ class EditsOnHost(HostPart):
         return {SAVE_PATCHES: self.save_patches}
 
     def save_patches(self, directory, stdin):
+        self.directories.add(directory)
         others = {path: text for path, text in self.machine.files.items() if not path.startswith(f"{directory}/")}
         self.machine.files = others | {f"{directory}/{name}": text.encode() for name, text in _unpack(stdin).items()}
 
@@ -92,6 +98,8 @@ class EditsOnHost(HostPart):
     def _kubeadms_pod(self, name, version):
         pod = yaml.safe_load(self.machine.manifest(name, version))
         _command(pod)[:] = [word for word in _command(pod) if word not in self.flags.get(name, ())]
+        if name == "etcd" and self.etcd_variables:
+            pod["spec"]["containers"][0]["env"] = [{"name": n, "value": v} for n, v in self.etcd_variables.items()]
         return pod
 
     # ---- queries ----------------------------------------------------------------------------------------------------
@@ -100,12 +108,14 @@ class EditsOnHost(HostPart):
         machine = self.machine
         files = {path: text.decode() for path, text in machine.files.items() if path.endswith((".yaml", ".json"))}
         files |= {f"/etc/kubernetes/manifests/{name}.yaml": machine.manifest(name) for name in machine.manifests}
+        if self.etcd_variables:
+            files["/etc/kubernetes/manifests/etcd.yaml"] = json.dumps(self._kubeadms_pod("etcd", None))
         files[queries.KUBELET_CONFIG] = yaml.safe_dump(KUBELET_CONFIGURATION | self.kubelet)
         parts = []
         for wanted in paths:
             found = [path for path in files if f"{path}/".startswith(f"{wanted}/")]
             parts += [section("file", text=f"{path}\n{files[path]}".rstrip("\n")) for path in found]
-            parts += [] if found else [section("missing", wanted)]
+            parts += [] if found or wanted in self.directories else [section("missing", wanted)]
         return "".join(parts)
 
     def _read_addons(self):
@@ -116,6 +126,8 @@ class EditsOnHost(HostPart):
     def _render(self, *targets, stdin):
         inputs = _unpack(stdin.read_bytes())
         files = {name.removeprefix("patches/"): text for name, text in inputs.items() if name.startswith("patches/")}
+        if self.rejects(files):
+            return section("failed", targets[0], text="error execution phase")
         version = self.machine.packages["kubeadm"].version
         parts = []
         for name in (target for target in targets if target in ("coredns", "kube-proxy")):

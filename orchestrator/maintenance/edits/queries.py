@@ -46,7 +46,7 @@ class NodeFiles:
     manifests: Mapping[str, Manifest]
     kubelet: Document | None  # None if the node does not use kubeadm's file, or the file is not valid
     patches: PatchFiles = field(default_factory=dict)  # the user's own
-    saved: PatchFiles = field(default_factory=dict)  # those in `patches.DIRECTORY`
+    saved: PatchFiles | None = None  # those in `patches.DIRECTORY`; None if it does not exist
 
     @property
     def documents(self) -> dict[str, Document]:
@@ -74,7 +74,7 @@ def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFil
         {name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
         load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
         own,
-        _below(patches.DIRECTORY, files),
+        None if (patches.DIRECTORY,) in _missing(parts) else _below(patches.DIRECTORY, files),
     )
 
 

@@ -100,6 +100,13 @@ def find_edits(target: str, current: Document, planned: Document, default: Docum
     return [edit for edit in edits if edit.path == COMMAND] or edits
 
 
+def etcd_variable(flag: str) -> SettingPath:
+    """Return the path of the variable that stands for one of etcd's flags. etcd exits if it gets both."""
+    # Source: etcd, `pkg/flags`: "conflicting environment variable is shadowed by corresponding command-line flag".
+    name = flag.removeprefix("--").replace("-", "_").upper()
+    return ("spec", "containers", "[etcd]", "env", f"[ETCD_{name}]")
+
+
 def as_manifest(target: str, pod: Document) -> Manifest:
     """Return a static pod that is not in a file."""
     return Manifest(target, json.dumps(pod, default=str))

@@ -13,7 +13,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Wait
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.maintenance.edits import archive, patches, queries, survey
-from orchestrator.maintenance.edits.settings import KUBELET, Document, Edit, setting_in
+from orchestrator.maintenance.edits.settings import KUBELET, Document, Edit, etcd_variable, setting_in
 from orchestrator.maintenance.packages.steps import host_facts, target_version
 from orchestrator.output.text import count
 from orchestrator.shell import invocation, script
@@ -85,7 +85,8 @@ class WritePatches(Converge):
         if facts.kubeadm != version:
             why = f"{step.node}: cannot write patches for {version}: kubeadm is {facts.kubeadm or 'not installed'}"
             return Blocked(why, f"resume the run to install kubeadm {version}", until=step.params.kubeadm, then=work)
-        again = suggest.orchestrator("upgrade plan --keep-edits --to", version.removeprefix("v"))
+        own = ("--patches", step.params.directory) if step.params.directory else ()
+        again = suggest.orchestrator("upgrade plan --keep-edits --to", version.removeprefix("v"), *own)
         if facts.changed:
             return Blocked(
                 f"{step.node}: these settings have changed since the upgrade was planned: {names(facts.changed)}",
@@ -112,16 +113,24 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
     if changed := list(_missing(params.edits, documents)):
         return _Patches({}, changed=changed)
     edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
-    edits += [Edit("etcd", (name,), [value]) for name, _, value in (flag.partition("=") for flag in params.etcd_flags)]
+    flags = [Edit("etcd", (name,), [value]) for name, _, value in (flag.partition("=") for flag in params.etcd_flags)]
     dropped: list[Edit] = []
-    if all(edit.target == KUBELET for edit in edits):
+    if not flags and all(edit.target == KUBELET for edit in edits):
         needed = patches.patch_files(edits, {}, files.patches)
     else:
         kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), files)
-        planned = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files.patches)
+        planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *flags)), files.patches)
+        edits += [flag for flag in flags if not _is_set_by_variable(flag.flag, edits, planned["etcd"])]
         needed = patches.patch_files(edits, planned, files.patches)
         _, dropped = survey.lost_despite(kubeadm, edits, needed)
     return _Patches(needed, needed == files.saved, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
+
+
+def _is_set_by_variable(flag: str, kept: Iterable[Edit], planned: Document) -> bool:
+    """Return whether the new etcd will have the flag's variable, from a manual edit or from kubeadm."""
+    path = etcd_variable(flag)
+    settings = (*kept, setting_in("etcd", path, planned))
+    return next(each.value is not None for each in settings if each.path == path)
 
 
 def _missing(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:

@@ -124,11 +124,26 @@ def _render_both(
 
 
 def _with_patches_tried(kubeadm: Kubeadm, found: FoundEdits, own: PatchFiles) -> FoundEdits:
+    """Find the edits that no patch can repeat. Raise FactUnreadable if kubeadm fails for another reason."""
+
+    def attempt(edits: Sequence[Edit]) -> tuple[dict[str, Document], list[Edit]]:
+        return lost_despite(kubeadm, edits, patches.patch_files(edits, found.planned, own))
+
+    def is_rejected(edit: Edit) -> bool:
+        try:
+            attempt([edit])
+        except FactUnreadable:
+            kubeadm.render([edit.target], own)  # the edit is only to blame if kubeadm works without it
+            return True
+        return False
+
+    rejected = []
     try:
-        rendered, lost = lost_despite(kubeadm, found.edits, patches.patch_files(found.edits, found.planned, own))
-    except FactUnreadable:  # an edit has a type that kubeadm rejects, so the kubelet has rejected it too
-        rendered, lost = {}, list(found.edits)
-    return replace(found, unkeepable=tuple(lost), with_edits={**found.planned, **rendered})
+        rendered, lost = attempt(found.edits)
+    except FactUnreadable:  # one value of the wrong type fails all patches
+        rejected = [edit for edit in found.edits if is_rejected(edit)]
+        rendered, lost = attempt([edit for edit in found.edits if edit not in rejected])
+    return replace(found, unkeepable=(*rejected, *lost), with_edits={**found.planned, **rendered})
 
 
 def _is_set_by_hand(edit: Edit, addon: Document) -> bool:

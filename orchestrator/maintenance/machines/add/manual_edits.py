@@ -13,7 +13,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.edits.patches import patch_files
 from orchestrator.maintenance.edits.queries import read_files
-from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_index
+from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_index, etcd_variable
 from orchestrator.maintenance.edits.survey import FoundEdits, compare_static_pods, kubeadm_of
 from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, for_new_node
 
@@ -30,8 +30,9 @@ class ManualEdits:
 
     @property
     def kept(self) -> tuple[Edit, ...]:
-        """The edits that a new node gets."""
-        return self.comparison.keepable
+        """The edits that a new node gets. `kubeadm join` sets etcd's cluster state with a flag."""
+        conflicting = etcd_variable("--initial-cluster-state")
+        return tuple(edit for edit in self.comparison.keepable if edit.path != conflicting)
 
     @property
     def warnings(self) -> tuple[str, ...]:

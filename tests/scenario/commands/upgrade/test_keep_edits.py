@@ -1,12 +1,16 @@
 """Upgrades of a simulated cluster that was edited by hand."""
 
+import itertools
+import json
 import re
 
 import pytest
 
+from orchestrator.commands.upgrade.known_flags import ASK_ABOUT_FLAGS
 from orchestrator.commands.upgrade.trial.record import PATH as TRIAL_OPTIONS
 from orchestrator.commands.upgrade.try_data.command import TRY_DATA
 from orchestrator.engine import runs
+from orchestrator.errors import CommandFailed
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.maintenance.edits.patches import DIRECTORY
 from tests.fakes.rollbacks import NEW_FLAG
@@ -195,3 +199,67 @@ def test_data_is_checked_with_the_flags_that_the_new_server_will_have(site, run,
     run(f"upgrade plan --try-data {option} --accept EditedManifests,EditedAddons,RemovedFlags")
 
     assert asked == [gates]
+
+
+def test_command_that_plans_the_rest_again_has_the_users_patches(site, run):
+    for machine in site.machines.values():
+        machine.files[MAX_PODS] = b"podsPerCore: 20\n"
+    run(f"{APPLY} --keep-edits --patches /etc/patches --pause-after control-planes", code=4)
+    site.machines["node-1"].edits.kubelet = {"maxPods": 300}
+
+    stopped = run("resume last", code=REFUSED)
+
+    assert "--patches /etc/patches" in printed_after("upgrade again:", stopped.err)
+
+
+def findings(output, check):
+    return [json.dumps(each) for each in json.loads(output.out)["findings"] if each["check"] == check]
+
+
+def fail():
+    raise CommandFailed("cp-1: no space left on device", remedy="")
+
+
+@pytest.mark.parametrize(
+    ("component", "answer"),
+    [("kube-apiserver", lambda: ""), ("kube-apiserver", fail), ("kube-scheduler", None)],
+    ids=["binary does not run", "query fails", "image is missing"],
+)
+def test_kept_flags_that_cannot_be_checked_get_a_warning(site, run, component, answer):
+    site.machines["cp-1"].edits.flags[component] = ("--v=3",)
+    if answer:
+        site.machines["cp-1"].answers[ASK_ABOUT_FLAGS] = answer
+
+    [warning] = findings(run("upgrade plan --keep-edits --try-data -o json"), "FlagsNotChecked")
+
+    assert component in warning
+
+
+def test_edit_that_kubeadm_rejects_does_not_take_the_others_with_it(site, run):
+    plane = site.machines["cp-1"]
+    plane.edits.flags["kube-apiserver"] += ("--odd=1",)
+    plane.edits.rejects = lambda files: "--odd" in "".join(files.values())
+
+    run(f"{APPLY} --keep-edits --accept EditedManifests")
+
+    assert has_edits(site)
+
+
+def test_kubeadm_that_stops_working_is_not_blamed_on_the_edits(site, run):
+    calls = itertools.count()
+    site.machines["cp-1"].edits.rejects = lambda _: next(calls) > 0
+
+    plan = run("upgrade plan --keep-edits -o json", code=REFUSED)
+
+    assert findings(plan, "EditedManifests") == []
+    assert findings(plan, "ManifestsNotCompared")
+
+
+def test_etcd_gets_no_flag_that_it_has_as_a_variable(tmp_path, monkeypatch):
+    site = kubeadm_cluster(planes=3, workers=0)
+    site.machines["cp-1"].edits.etcd_variables = {"ETCD_INITIAL_CLUSTER_STATE": "existing"}
+
+    Simulation(site, tmp_path / "home", monkeypatch)(APPLY)
+
+    assert [len(machine.edits.flags["etcd"]) for machine in site.planes()] == [0, 1, 1]
+    assert DIRECTORY in site.machines["cp-1"].edits.directories, "kubeadm fails without it, even if it is empty"

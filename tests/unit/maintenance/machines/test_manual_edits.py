@@ -35,3 +35,10 @@ def test_edit_that_no_patch_can_repeat_is_named():
     [warning] = ManualEdits(FoundEdits((edit,), unkeepable=(edit,)), "cp-1").warnings
 
     assert "etcd command" in warning
+
+
+def test_joining_member_gets_no_variable_that_conflicts_with_kubeadms_flag():
+    name = "ETCD_INITIAL_CLUSTER_STATE"
+    edit = Edit("etcd", ("spec", "containers", "[etcd]", "env", f"[{name}]"), {"name": name, "value": "existing"})
+
+    assert ManualEdits(FoundEdits((edit,)), "cp-1").kept == ()
