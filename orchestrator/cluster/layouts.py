@@ -6,7 +6,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, script_environment
+from orchestrator.cluster.facts.host_manifests import script_environment
 from orchestrator.cluster.facts.layout import LAYOUT, MARK, HostLayout, parse_layout
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.engine.host import Host, check_result
@@ -27,16 +27,17 @@ class Layouts:
             one_at_a_time = self._reading.setdefault(host, threading.Lock())
         with one_at_a_time:
             if host not in self._known:
-                self._known[host] = parse_layout(_ask(host, LAYOUT))
+                self._known[host] = parse_layout(ask_privately(host, LAYOUT))
             return self._known[host]
 
     def environment(self, host: Host, argv: Sequence[str]) -> Mapping[str, str]:
-        """Return the variables for a command whose script includes `layout.sh` or `manifest_values.sh`."""
+        """Return the variables for a command whose script includes `layout.sh` or one of the `*_values.sh`."""
         layout = self.of(host).environment() if any(MARK in word for word in argv) else {}
         # Runs and operators change manifests at any time, so they are read for each command.
-        return layout | script_environment(argv, partial(_ask, host, HOST_MANIFESTS))
+        return layout | script_environment(argv, partial(ask_privately, host))
 
 
-def _ask(host: Host, query: Query, *words: str) -> str:
+def ask_privately(host: Host, query: Query, *words: str) -> str:
+    """Run a query whose answer is neither recorded nor cached."""
     done = host.run(command_line(query.script, words), timeout_s=query.timeout_s, repeatable=True, private=True)
     return check_result(host, done).stdout.decode(errors="replace")

@@ -11,7 +11,9 @@ import tarfile
 from functools import cache
 from pathlib import Path
 
-from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, script_environment
+from lab import versions
+from lab.programs import kubectl as kubectl_binary
+from orchestrator.cluster.facts.host_manifests import script_environment
 from orchestrator.shell import command_line, invocation
 from orchestrator.transport.commands import with_environment, with_timeout
 from orchestrator.transport.local import LocalTransport
@@ -66,6 +68,8 @@ done
 """
 #: How a fake program simulates a timeout: timeout(1) leads the process group, and takes this signal for its own timer.
 TOO_LONG = "kill -ALRM $(cut -d ' ' -f 5 /proc/self/stat); sleep 20"
+#: A fake kubectl passes these commands to the real one. They only work on files.
+_OFFLINE_KUBECTL = '"patch --local" | "config "* | "create --dry-run=client"'
 #: Commands that change something, or flush it to disk.
 CHANGING = ("mv", "cp", "rm", "mkdir", "rmdir", "chmod", "chown", "sync", "awk")
 
@@ -94,6 +98,7 @@ class ShellHost:
         self._last_process = PID_MAX
         if like:
             shutil.copytree(like.root, root, symlinks=True)
+            self.shared_directories = like.shared_directories
         else:
             self._install()
         for name in programs:
@@ -166,7 +171,14 @@ class ShellHost:
     def program(self, name, code=""):
         """Install a fake program, which records its arguments and then runs `code`. `name` may be a path."""
         path = Path("/usr/bin", name)
-        return self.write(path, f"#!/bin/sh\nprintf '%s\\n' \"{path.name}${{1+ $*}}\" >> /calls\n{code}\n", 0o755)
+        prelude = ""
+        if path.name == "kubectl":
+            kubectl = kubectl_binary(versions.API_TIER)
+            self.shared_directories = tuple({*self.shared_directories, kubectl.parent})
+            prelude = f'case "$1 $2" in {_OFFLINE_KUBECTL}) exec {kubectl} "$@" ;; esac\n'
+        return self.write(
+            path, f"#!/bin/sh\n{prelude}printf '%s\\n' \"{path.name}${{1+ $*}}\" >> /calls\n{code}\n", 0o755
+        )
 
     def calls(self, *programs):
         """Return the calls of these fake programs, or of all, in order."""
@@ -267,7 +279,7 @@ class ShellHost:
 
     def manifest_values(self, argv):
         """Return the variables with which the program passes values from the host's manifests to a command."""
-        return script_environment(argv, lambda *words: ShellHost.run(self, HOST_MANIFESTS.script, *words).stdout)
+        return script_environment(argv, lambda query, *words: ShellHost.run(self, query.script, *words).stdout)
 
 
 class _Transport(LocalTransport):

@@ -8,6 +8,7 @@ import io
 import re
 from dataclasses import dataclass, replace
 
+from orchestrator.cluster.facts.etcd_config import ETCD_CONFIGS
 from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.maintenance.components.static_pod_steps import RESTORE, StartStaticPods, StopStaticPods
@@ -79,6 +80,7 @@ class EtcdOnHost(HostPart):
             replacement.PutMemberDataBack.shell: self.put_member_data_back,
             replacement.ReturnStaticPods.shell: self.start,
             replacement.ForgetMemberData.shell: self.forget,
+            ETCD_CONFIGS.script: lambda **_: b"",  # the simulated members have no --config-file
             ETCDCTL: self.etcdctl,
             _DEFRAGMENT: self.etcdctl,
         }

@@ -42,30 +42,32 @@ def test_scripts_do_not_assume_kubeadms_default_paths():
     assert [name for name in scripts_matching(paths) if not name.startswith(MAY_NAME_DEFAULTS)] == []
 
 
-#: These have a command with sed, awk or grep and YAML or JSON. Parse in Python instead of adding to this list.
+#: These use sed, awk or grep near YAML or JSON, for these reasons. Parse in Python instead of adding to this list.
 SEARCH_STRUCTURED_TEXT = {
+    # A program's own output, whose layout nobody edits, and which may contain secrets that must stay on the host.
     "cluster/facts/static_pods.sh",
     "commands/certificates/list_members.sh",
     "commands/cluster/runtime.sh",
-    "commands/etcd/rebuild/finish.sh",
-    "commands/etcd/rebuild/install_files.sh",
-    "commands/upgrade/rollback/read_manifests.sh",
-    "commands/upgrade/services/check_flags.sh",
     "commands/upgrade/services/switch.sh",
     "commands/upgrade/try_data/ask_server.sh",
-    "commands/upgrade/try_data/try_data.sh",
     "commands/upgrade/try_data/with_live_snapshot.sh",
-    "maintenance/backups/drill/api_server.sh",
     "maintenance/backups/drill/read_objects.sh",
+    # A word in a temporary copy of a file, for a temporary process.
+    "commands/upgrade/services/check_flags.sh",
+    "commands/upgrade/try_data/try_data.sh",
+    "maintenance/backups/drill/api_server.sh",
+    # Only the file's name, or a value that kubectl has read.
+    "cluster/facts/with_own_api.sh",
+    "commands/etcd/preflight/describe_prerequisites.sh",
+    "commands/etcd/rebuild/install_files.sh",
+    "commands/upgrade/rollback/read_manifests.sh",
     "maintenance/etcd/list_members.sh",
-    "maintenance/packages/images.sh",
-    "maintenance/system/readiness.sh",
 }
 
 
 def test_no_further_script_searches_yaml_or_json_as_text():
-    """This finds a command that names such a file or a quoted JSON key. It misses a path that is in a variable."""
-    structured = r"""\.(ya?ml|json)\b|\$pods\b|\$kubelet_config\b|"[A-Za-z./]+":"""
+    """This finds a command with a quoted JSON key, or with such a file by its name or by the usual variables."""
+    structured = r"""\.(ya?ml|json)\b|\$(pods|embedded|\w*manifest|\w*config)\b|\$settings"$|"[A-Za-z./]+":"""
     found = set()
     for path in ROOT.rglob("*.sh"):
         code = re.sub(r"(?m)^ *#.*\n", "", path.read_text())

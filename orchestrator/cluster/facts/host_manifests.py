@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from orchestrator.cluster.facts import etcd_config
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Section, define, sections
@@ -99,11 +100,25 @@ def parse_host_manifests(answer: str) -> HostManifests:
 
 
 def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str, str]:
-    """Return the variables that a command needs from its host's manifests. `ask(*words)` runs HOST_MANIFESTS there."""
-    if not any(VALUES in word for word in argv):
+    """Return the variables that a command needs from its host's files. `ask(query, *words)` runs a query there."""
+
+    def mentions(text: str) -> bool:
+        return any(text in word for word in argv)
+
+    if etcd_config.ETCD_CONFIGS.script in argv:
         return {}
-    answer = ask("moved") if any(MOVED_PREFIX in word for word in argv) else ask()
-    return {VALUES: parse_host_manifests(answer).script_values()}
+    variables = {}
+    etcd = None
+    if mentions(VALUES):
+        answer = ask(HOST_MANIFESTS, "moved") if mentions(MOVED_PREFIX) else ask(HOST_MANIFESTS)
+        manifests = parse_host_manifests(answer)
+        variables[VALUES] = manifests.script_values()
+        etcd = manifests.of("etcd")
+    may_have_config_file = etcd is None or etcd.flag("config-file") or "ETCD_CONFIG_FILE" in etcd.variables
+    if mentions(etcd_config.VALUES) and may_have_config_file:
+        configs = etcd_config.parse_etcd_configs(ask(etcd_config.ETCD_CONFIGS))
+        variables[etcd_config.VALUES] = etcd_config.script_values(configs)
+    return variables
 
 
 def _manifest(section: Section) -> Manifest:

@@ -6,9 +6,8 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-import yaml
-
 from orchestrator.addresses import is_loopback, parse_ip, split_url
+from orchestrator.cluster.facts.etcd_config import config_flags
 from orchestrator.cluster.facts.sections import Section, Sections, define, sections
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node
@@ -26,8 +25,6 @@ SERVICES = define("services", script(__file__, "services.sh"), 90.0)
 _VERSION = re.compile(r"v?(\d+\.\d+\.\d+\S*)")
 _OWN_ADDRESS = re.compile(r"\sinet6? ([0-9a-f.:]+)")
 _UNIT = re.compile(r"(?:(?P<host>[^/=\s]+)/)?(?P<component>[^/=\s]+)=(?P<unit>\w[\w@.:\\-]*)")
-#: Source: etcd's `etcd.conf.yml.sample`: the keys have the names of the flags, those for TLS in two sections.
-_TLS_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 #: Source: etcd, `embed/config.go`, DefaultListenClientURLs.
 _DEFAULT_URL = "http://localhost:2379"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -191,21 +188,7 @@ def _flags(parts: Sections, kind: str, service: tuple[str, ...]) -> dict[str, st
         flags[name] = f"{flags[name]},{value}" if repeated else value
     if not (file := text(f"{kind}-file")):
         return flags
-    return {"config-file": flags.get("config-file", ""), **_etcd_file(file)}
-
-
-def _etcd_file(text: str) -> dict[str, str]:
-    try:
-        keys = yaml.load(text, yaml.BaseLoader)  # noqa: S506  this loader makes only strings, lists and mappings
-    except yaml.YAMLError:
-        return {}
-    flags: dict[str, object] = {}
-    for name, value in keys.items() if isinstance(keys, dict) else ():
-        if name in _TLS_SECTIONS and isinstance(value, dict):
-            flags |= {_TLS_SECTIONS[name] + key: each for key, each in value.items()}
-        else:
-            flags[name] = value
-    return {name: value for name, value in flags.items() if value and isinstance(value, str)}
+    return {"config-file": flags.get("config-file", ""), **config_flags(file)}
 
 
 def _version(text: str) -> Version | None:

@@ -92,7 +92,7 @@ class ScriptStep(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Any, run: StepContext) -> None:
         run.guard()
-        self.run_script(writer, step, self.shell, **self.arguments(step, facts))
+        self.run_script(writer, step, self.shell, self.stdin(writer, step, facts), **self.arguments(step, facts))
 
     def places(self, params: Any) -> Arguments:
         """Return the parameters that every script has."""
@@ -102,13 +102,23 @@ class ScriptStep(Converge):
         """Return the other parameters of this step's script."""
         return {}
 
+    def stdin(self, writer: ClusterWriter, step: Step[Any], facts: Any) -> bytes:
+        """Return the standard input of this step's script."""
+        return b""
+
     def run_script(
-        self, writer: ClusterWriter, step: Step[Any], shell: str, /, **arguments: str | Sequence[str]
+        self,
+        writer: ClusterWriter,
+        step: Step[Any],
+        shell: str,
+        stdin: bytes = b"",
+        /,
+        **arguments: str | Sequence[str],
     ) -> None:
         """Run any script on the step's host."""
         argv = invocation(shell, **self.places(step.params), **arguments)
         remedy = f"fix that on {step.node}, then resume{self.undo_hint}"
-        run_command(writer, step.node, argv, timeout_s=step.timeout_s or 600.0, remedy=remedy)
+        run_command(writer, step.node, argv, timeout_s=step.timeout_s or 600.0, remedy=remedy, stdin=stdin)
 
 
 class HostStep(ScriptStep):

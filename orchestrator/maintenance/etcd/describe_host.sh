@@ -10,7 +10,7 @@
 . ./cluster/facts/layout.sh
 . ./cluster/facts/manifest_values.sh
 . ./maintenance/etcd/manifests.sh
-. ./maintenance/etcd/units.sh
+. ./cluster/facts/component_units.sh
 set -u
 etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=$(server etcd-servers)
 is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }

@@ -2,18 +2,15 @@
 # etcdctl. etcd, `etcdhttp`: the peer port lists all members, and the metrics port serves `/health`, which does a
 # quorum read.
 . ./cluster/facts/frame.sh
-. ./maintenance/etcd/embedded_settings.sh
+. ./cluster/facts/embedded_etcd.sh
+. ./cluster/facts/etcd_config_values.sh
 set -u
 has_embedded_etcd || exit 0
 command -v curl > /dev/null || { heading missing curl; exit 0; }
-setting() {
-  awk -v key="$1:" -v wanted="${2:-}" '
-    /^[^ ]/ { section = NF == 1 ? $1 : "" }
-    $1 == key && section == wanted { sub(/^[^:]*: */, ""); gsub(/"/, ""); print; exit }' "$embedded"
-}
+setting() { etcd_config_value embedded "$1"; }
 # Seen on etcd 3.5: the peer port offers HTTP/2, but aborts HTTP/2 requests.
 get() { curl -q -s --http1.1 --max-time 6 --noproxy '*' "$@"; }
-peer() { setting "$1" peer-transport-security:; }
+peer() { setting "peer-$1"; }
 metrics=$(setting listen-metrics-urls | cut -d , -f 1 | sed 's#//0\.0\.0\.0:#//127.0.0.1:#')
 ask name setting name
 ask members get --fail --cacert "$(peer trusted-ca-file)" --cert "$(peer cert-file)" --key "$(peer key-file)" \

@@ -3,7 +3,7 @@
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/manifest_values.sh
-. ./maintenance/etcd/embedded_settings.sh
+. ./cluster/facts/embedded_etcd.sh
 . ./maintenance/etcd/member.sh
 . ./maintenance/etcd/ask_members.sh
 set -u

@@ -4,8 +4,8 @@
 # a binary. A static pod's binaries are usually only in its container. They can write to the host's disk, because we run
 # them from outside the container. Source: proc(5), `/proc/PID/root`.
 # Source of `flag`: etcd's documentation, "Configuration options": a flag wins over its environment variable. With
-# --config-file both are ignored: its keys have the names of the flags, those for TLS in two sections. The default
-# client URL is http://localhost:2379.
+# --config-file both are ignored. The default client URL is http://localhost:2379.
+. ./cluster/facts/etcd_config_values.sh
 pid=${ORCHESTRATOR_MEMBER_PID:-} root=${ORCHESTRATOR_MEMBER_ROOT:-} settings=${ORCHESTRATOR_MEMBER_SETTINGS:-}
 service=${ORCHESTRATOR_MEMBER_SERVICE:-} home=${ORCHESTRATOR_MEMBER_HOME:-}
 arguments=${ORCHESTRATOR_MEMBER_ARGUMENTS:-} variables=${ORCHESTRATOR_MEMBER_VARIABLES:-}
@@ -22,17 +22,8 @@ given() {
 }
 flag() {
   if [ -z "$settings" ]; then given "$1"; return; fi
-  case $1 in
-    peer-cert-file|peer-key-file|peer-trusted-ca-file) set -- "${1#peer-}" peer-transport-security ;;
-    cert-file|key-file|trusted-ca-file|client-cert-auth) set -- "$1" client-transport-security ;;
-  esac
-  awk -v key="$1:" -v wanted="${2:-}" '
-    { sub(/\r$/, "") }
-    /^[^ #]/ { section = "" }
-    /^[^ #]+: *(#.*)?$/ { section = substr($1, 1, length($1) - 1) }
-    $1 == key && section == wanted {
-      sub(/^[^:]*: */, ""); sub(/ +#.*/, ""); gsub(/^["\047]|["\047] *$/, ""); print; exit
-    }' "$root$settings"
+  # A service's process may have restarted since its file was read.
+  if [ -n "$(etcd_config_flags "$pid")" ]; then etcd_config_value "$pid" "$1"; else etcd_config_value "$service" "$1"; fi
 }
 static() { [ -n "$(ls "/etc/kubernetes/manifests/$1.yaml" /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null)" ]; }
 server() { printf '%s\n' "$server_words" | value_of "$1"; }

@@ -5,7 +5,7 @@
 # An application may also run an etcd here, and Kubespray runs a second one for events.
 . ./cluster/facts/manifest_values.sh
 . ./maintenance/etcd/member.sh
-. ./maintenance/etcd/units.sh
+. ./cluster/facts/component_units.sh
 set -u
 use_process() {
   pid=$1 root=/proc/$1/root arguments=$(lines_of "$1" cmdline)
@@ -28,14 +28,14 @@ serves() {
 find_service() {
   for process in $(services etcd); do
     use_process "$process"
+    service=$(unit_of_process "$pid" etcd)
     serves "$@" || continue
-    service=$(unit_of_process "$pid" etcd) home=$(dirname -- "$(readlink "/proc/$pid/exe")")
+    home=$(dirname -- "$(readlink "/proc/$pid/exe")")
     return 0
   done
   pid='' root=''
   for service in $(units_of etcd); do
-    # A shell's argument contains the quotes and semicolons of the commands in it.
-    arguments=$(unit_words "$service" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' ' '\n')
+    arguments=$(unit_arguments "$service")
     variables=$(unit_words "$service" | sed -n 's/^env ETCD_/ETCD_/p'); settings=$(given config-file)
     # Skip a unit that a package installed but nobody configured.
     [ -n "$wanted$(flag advertise-client-urls)" ] && serves "$@" || continue

@@ -1,4 +1,5 @@
 # The images of a control plane node. The functions take KUBEADM and VERSION, and write into `$dir`.
+. ./cluster/facts/documents.sh
 . ./cluster/facts/temp_dir.sh
 . ./cluster/facts/layout.sh
 . ./maintenance/packages/containerd.sh
@@ -6,7 +7,7 @@
 wanted() {
   kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \
     -o 'jsonpath={.data.ClusterConfiguration}' > "$dir/now.yaml" || return
-  sed "s/^kubernetesVersion:.*/kubernetesVersion: $2/" "$dir/now.yaml" > "$dir/configuration.yaml"
+  patched_document "$dir/now.yaml" "{\"kubernetesVersion\": \"$2\"}" > "$dir/configuration.yaml" || return
   "$1" config images list --config "$dir/configuration.yaml"
 }
 # Filter kubeadm's pause image out of a list if containerd starts pods with another one.
@@ -37,7 +38,7 @@ pull_images() {
   fi
   # Source: kubeadm, `PullControlPlaneImages` pulls every image, including those that the host has. `DetectCRISocket`:
   # with several runtimes on a host, it has to be told which one.
-  { printf '\n---\n'; sed -n '/^apiVersion:/p' "$dir/now.yaml"
+  { printf '\n---\napiVersion: %s\n' "$(document_fields "$dir/now.yaml" '{.apiVersion}')"
     printf 'kind: InitConfiguration\nnodeRegistration:\n  criSocket: %s\n' "$socket"
   } >> "$dir/configuration.yaml"
   "$1" config images pull --config "$dir/configuration.yaml" && return

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.model import KURED_LOCK, Node, Workload
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
@@ -70,7 +71,8 @@ def _boot(node: Node, parts: Sections) -> Iterator[Finding]:
     """Find what runs now but would not run after a reboot."""
     yield from _not_enabled(node, parts)
     arguments = parts.text("kubelet").splitlines()
-    accepts_swap = "false" in parts.text("settings") or "--fail-swap-on=false" in arguments
+    settings = load_document(parts["settings"][0].text if "settings" in parts else "")
+    accepts_swap = settings.get("failSwapOn") is False or "--fail-swap-on=false" in arguments
     if (swap := parts.text("swap").splitlines()) and arguments and not accepts_swap:
         text = f"a reboot turns swap back on, and this kubelet does not start with swap: {', '.join(swap)}"
         yield Finding("SwapReturns", Severity.ERROR, node.name, text, "systemctl mask swap.target")

@@ -16,7 +16,7 @@ units=$(node_units)
 heading needed; echo "$units" | cut -d ' ' -f 2 | body
 pid=$(process_of kubelet)
 if [ -n "$pid" ]; then ask kubelet tr '\0' '\n' < "/proc/$pid/cmdline"; fi
-ask settings grep -E '^ *"?failSwapOn"?:' "$kubelet_config"
+ask settings cat -- "$kubelet_config"
 # k3s and RKE2 accept swap. They use the hostname as the node name at each start, unless one is configured.
 # Source: k3s, `pkg/agent/config`, `get`; `pkg/daemons/agent`, `FailSwapOn`.
 names_node() {

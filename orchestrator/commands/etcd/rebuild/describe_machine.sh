@@ -3,6 +3,7 @@
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
 . ./maintenance/components/occupied.sh
+. ./maintenance/components/require_etcd_data.sh
 set -u
 use_rebuild "$1" "$2"
 ask name hostname
@@ -23,6 +24,7 @@ for name in $programs; do
   for pid in $(pids_of "$name"); do heading process "$name" "$pid"; done
 done
 if [ -e "$mark/own" ]; then heading own; else occupied "$data" | while read -r file; do heading occupied "$file"; done; fi
+[ -e "$mark/own" ] || (require_etcd_data "$data") 2> /dev/null || heading occupied "other files in $data"
 [ ! -e "$mark/placed" ] || heading placed
 [ ! -e "$state/$plan/set.tar" ] || heading set
 [ ! -e "$state/$plan/snapshot.db" ] || heading snapshot

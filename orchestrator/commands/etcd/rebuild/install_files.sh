@@ -5,6 +5,7 @@
 # next to it for now.
 # Parameters: plan data signed...
 . ./at_exit.sh
+. ./cluster/facts/documents.sh
 . ./commands/etcd/rebuild/machine.sh
 set -eu; umask 077
 use_rebuild "$1" "$2"; shift 2
@@ -37,7 +38,7 @@ rm -f -- /etc/kubernetes/*.conf "$@"
 (umask 022; kubeadm init phase certs all --config="$config" && kubeadm init phase kubeconfig all --config="$config") >&2
 if command -v ctr > /dev/null; then
   ctr --namespace k8s.io images ls -q > "$here/files/images"
-  for image in $(sed -n 's/^ *\(- \)\{0,1\}image: *//p' "$aside"/*.yaml | tr -d '"'); do
+  for image in $(for file in "$aside"/*.yaml; do document_fields "$file" '{..image} '; done); do
     grep -qxF -e "$image" "$here/files/images" || { kubeadm config images pull --config="$config" >&2; break; }
   done
 fi

@@ -5,7 +5,7 @@
 programs='etcd kube-apiserver kube-controller-manager kube-scheduler'
 use_rebuild() {
   use_plan "$1"
-  data=$2
+  data=$(readlink -m -- "$2")  # it may be a link to another disk
   mark=$state/rebuilt-$plan here=$state/$plan config=$state/$plan/files/kubeadm.yaml
   if mountpoint -q "$data"; then stage=$data/.rebuild-$plan kept=$data/.rebuilt-$plan; else
     stage=$data.rebuild-$plan kept=$data.rebuilt-$plan; fi

@@ -4,6 +4,7 @@
 # Parameters: plan data name peer cluster token bump trailer
 . ./at_exit.sh
 . ./commands/etcd/rebuild/machine.sh
+. ./maintenance/components/require_etcd_data.sh
 . ./maintenance/etcd/restore_tool.sh
 . ./maintenance/etcd/restore_snapshot.sh
 set -eu; umask 077
@@ -11,6 +12,7 @@ use_rebuild "$1" "$2"; shift 2
 require_own "$mark"
 [ ! -e "$data/member" ] || exit 0
 ! runs etcd || { echo "etcd runs" >&2; exit 6; }
+require_etcd_data "$data"
 # shellcheck disable=SC2174  # the mode is for the data directory's parent only
 mkdir -p -m 755 -- "$(dirname -- "$data")"
 at_exit unmount_images

@@ -5,6 +5,7 @@
 . ./commands/etcd/rebuild/machine.sh
 . ./maintenance/components/stop.sh
 set -eu; umask 077
+data_path=$2
 use_rebuild "$1" "$2"; shift 2
 require_own "$mark"
 systemctl stop kubelet 2> /dev/null || true
@@ -13,7 +14,7 @@ if [ "$1" = yes ] && [ -e "$data/member" ] && [ ! -e "$kept/member" ]; then
   mkdir -p -- "$kept"; mv -- "$data/member" "$kept/member"
 fi
 rm -rf -- "$stage" "$data/member"
-mountpoint -q "$data" || rmdir -- "$data" 2> /dev/null || true
+[ -L "$data_path" ] || mountpoint -q "$data" || rmdir -- "$data" 2> /dev/null || true
 kubeadm reset --force --skip-phases=preflight,remove-etcd-member >&2
 while read -r file; do
   if [ -e "$mark/before$file" ]; then mkdir -p -- "${file%/*}"; cp -a -- "$mark/before$file" "$file"

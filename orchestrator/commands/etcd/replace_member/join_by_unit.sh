@@ -1,4 +1,5 @@
 # `cluster` lists all members, as for --initial-cluster.
+# If the service has a --config-file, an edited copy of it comes on standard input.
 # A drop-in makes etcd's service join them. The unit and its settings stay as they are: configuration management may own
 # them, and etcd reads these two settings only while it has no data.
 # Source: etcd, "Configuration options": with --config-file it ignores flags and variables; it exits if a flag has a
@@ -29,10 +30,8 @@ command_line() {
   printf '%s\n' "# orchestrator removes this file when $plan has ended." '[Service]'
   if [ -n "$settings" ]; then
     cp -p -- "$settings" "$join.yaml"
-    {
-      awk '/^[^ \t]/ { replaced = /^initial-cluster(-state)? *:/ } !replaced' "$settings"
-      printf 'initial-cluster: "%s"\ninitial-cluster-state: existing\n' "$quoted"
-    } > "$join.yaml"
+    cat > "$join.yaml"
+    [ -s "$join.yaml" ] || { echo "cannot read $settings" >&2; exit 8; }
     chcon --reference="$settings" "$join.yaml" 2> /dev/null || true
     echo "BindReadOnlyPaths=$join.yaml:$settings"
   elif joins_by_flags; then

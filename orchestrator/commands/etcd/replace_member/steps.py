@@ -12,7 +12,9 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
+from orchestrator.cluster.facts.etcd_config import ETCD_CONFIGS, joining_config, parse_etcd_configs
 from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.layouts import ask_privately
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.steps import WaitForQuorum
 from orchestrator.engine.actions import StepContext
@@ -246,6 +248,11 @@ class JoinByUnit(MemberHostStep):
 
     def arguments(self, step: Step[Params], facts: MemberHostFacts) -> Arguments:
         return {"cluster": facts.listed.cluster}
+
+    def stdin(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts) -> bytes:
+        configs = parse_etcd_configs(ask_privately(writer.host(step.node), ETCD_CONFIGS))
+        text = next((text for unit, text in configs.items() if f"etcd={unit}" in step.params.units), None)
+        return joining_config(text, facts.listed.cluster).encode() if text else b""
 
 
 class RemoveJoinFiles(MemberHostStep):

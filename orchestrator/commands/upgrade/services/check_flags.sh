@@ -8,6 +8,7 @@
 # - Scheduler and kube-proxy exit after `--write-config-to`.
 # - The kubelet asks for its lock file right after the checks (`cmd/kubelet/app/server.go`, `run`).
 # - etcd looks for its data directory after the checks. It ignores variables and keys that it does not know.
+. ./cluster/facts/etcd_config_values.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/services_unit.sh
 . ./maintenance/packages/files/receive.sh
@@ -78,7 +79,7 @@ named() { printf '%s\n' "$said" | sed -n -E "$@" | sed 1q; }
 if ! "$new" --version > "$dir/output" 2>&1; then heading other; sed 1q "$dir/output" | body; exit 0; fi
 if [ "$component" = etcd ]; then
   said=
-  for name in $(if [ -n "$config" ]; then sed -n 's/^\([a-z][a-z0-9-]*\) *:.*/\1/p' "$config"
+  for name in $(if [ -n "$config" ]; then etcd_config_flags "$unit"
     else grep '^env ' "$dir/words" | flags_of etcd | cut -d = -f 1; fi); do
     unknown() { env -i "$1" "--$name=" --version 2>&1 | grep -q 'flag provided but not defined'; }
     if unknown "$new" && ! unknown "$installed"; then
@@ -88,9 +89,12 @@ if [ "$component" = etcd ]; then
   for name in data-dir wal-dir log-outputs; do drop_flag "$name"; done
 fi
 # Source: kubelet, `NewContainerManager`: it looks for swap after the point where this check stops it.
-if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(value fail-swap-on)" != false ] &&
-  ! grep -r -q -s -E '^[^#]*failSwapOn"? *: *false' "${config:-/dev/null}" "$(value config-dir)"
-then heading other; echo "swap is on, and failSwapOn is not false" | body; fi
+if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(value fail-swap-on)" != false ]; then
+  heading swap
+  { echo "$config"; find "$(value config-dir)" -name '*.conf' 2> /dev/null | LC_ALL=C sort; } | while read -r file; do
+    [ ! -f "$file" ] || ask kubelet-config cat -- "$file"
+  done
+fi
 seen=' '
 while :; do
   start; rc=$?

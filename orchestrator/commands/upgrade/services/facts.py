@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices, SystemdService
 from orchestrator.kube.versions import Version, parse
@@ -83,11 +84,18 @@ def parse_programs(answer: str) -> dict[str, HostProgram]:
 def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
     """Parse the answer of `CHECK_FLAGS`."""
     parts = sections(answer)
-    return tuple(
+    refused = [
         RefusedSetting(kind, "".join(section.words[:1]), " ".join(section.words[1:]), section.text.strip())
         for kind in ("flag", "item", "ignored", "other")
         for section in parts.get(kind, ())
-    )
+    ]
+    # Source: Kubernetes, "Set Kubelet Parameters Via A Configuration File": later drop-ins override earlier files.
+    kubelet_settings: dict[str, object] = {}
+    for file in parts.get("kubelet-config", ()):
+        kubelet_settings.update(load_document(file.text))
+    if "swap" in parts and kubelet_settings.get("failSwapOn") is not False:
+        refused.append(RefusedSetting("other", "", "", "swap is on, and failSwapOn is not false"))
+    return tuple(refused)
 
 
 def in_use(found: ClusterServices, components: Collection[str] = COMPONENTS) -> Iterator[tuple[str, SystemdService]]:

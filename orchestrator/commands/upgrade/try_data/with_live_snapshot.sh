@@ -5,7 +5,9 @@
 # Source: kubelet, `DefaultEvictionHard`: unless its configuration has other limits, it evicts pods below 10 % of free
 # disk, and with images on that disk below 15 %.
 . ./at_exit.sh
+. ./cluster/facts/documents.sh
 . ./cluster/facts/frame.sh
+. ./cluster/facts/layout.sh
 . ./maintenance/etcd/etcdctl.sh
 . ./cluster/facts/processes.sh
 . ./maintenance/backups/snapshot.sh
@@ -36,8 +38,8 @@ free=$(awk '$1 == "MemAvailable:" { print int($2 / 1024) }' /proc/meminfo) neede
 [ "$free" -ge "$needed" ] || impossible room "only $free MiB of memory is available, but $needed MiB is needed"
 # The snapshot, its restored copy, etcd's log, and the binaries.
 needed=$((2 * mib + 600))
-limits=$(cat /var/lib/kubelet/*.yaml 2> /dev/null | grep -o -E '(node|image)fs\.available"?: *.?[0-9.]+(%|[GM])' |
-  sed 's/.*: *[^0-9]*//' | tr '\n' ' ')
+limits=$(document_fields "$kubelet_config" '{..nodefs\.available} {..imagefs\.available}' 2> /dev/null |
+  grep -o -E '[0-9.]+[%GM]' | tr '\n' ' ')
 [ -n "$(programs kubelet)" ] || limits=0
 said=$(df -P -m . | awk -v needed="$needed" -v limits="${limits:-10% 15%}" 'NR == 2 {
   if ($4 < 2 * needed) kept = needed

@@ -2,7 +2,7 @@
 # EncryptionConfiguration of a service.
 # Source: systemd.exec(5): a relative path is relative to WorkingDirectory, which is / by default.
 . ./cluster/facts/frame.sh
-. ./maintenance/etcd/units.sh
+. ./cluster/facts/component_units.sh
 . ./maintenance/etcd/manifests.sh
 set -u
 manifest=$(manifest_of kube-apiserver)

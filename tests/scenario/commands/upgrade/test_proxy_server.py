@@ -2,7 +2,11 @@
 
 import json
 
-from orchestrator.commands.upgrade.proxy_steps import SET_PROXY_SERVER
+import pytest
+import yaml
+
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER, SET_PROXY_SERVER
 from tests.fakes.shellhost import ShellHost
 from tests.scenario.commands.upgrade.test_trial_runs import NEW, Operator
 
@@ -19,15 +23,19 @@ def test_upgrade_puts_the_local_address_back(tmp_path, kubeconfig, capsys):
     assert (operator.site.addons, node.proxy_server) == (NEW, LOCAL)
 
 
-def test_script_changes_only_the_server_and_restarts_kube_proxy(tmp_path):
-    def configmap(server):
-        return {"data": {"config.conf": "mode: ipvs\n", "kubeconfig.conf": f"    server: {server}\n  name: default"}}
-
+@pytest.mark.parametrize("write", [yaml.safe_dump, json.dumps])
+def test_script_changes_only_the_server_and_restarts_kube_proxy(tmp_path, write):
+    cluster = {"server": "https://[fd00::1]:6443", "certificate-authority": "/var/run/secrets/ca.crt"}
+    users = [{"name": "default", "user": {"tokenFile": "/var/run/secrets/token"}}]
     host = ShellHost(tmp_path / "host")
-    host.write("/now", json.dumps(configmap("https://[fd00::1]:6443")))
-    host.program("kubectl", "case $5 in get) cat /now ;; replace) cat > /new ;; rollout) : > /restarted ;; esac")
+    host.write("/now", write({"clusters": [{"name": "default", "cluster": cluster}], "users": users}))
+    host.program("kubectl", 'case $5 in get) cat /now ;; patch) printf %s "${10}" > /patch ;; esac')
 
+    assert sections(host.ask("cp-1", READ_PROXY_SERVER)).text("server") == cluster["server"]
     host.do(SET_PROXY_SERVER, LOCAL)
 
-    assert json.loads(host.read("/new")) == configmap(LOCAL)
-    assert host.path("/restarted").exists()
+    [(key, text)] = json.loads(host.read("/patch"))["data"].items()
+    edited = yaml.safe_load(text)
+    assert (key, edited["users"]) == ("kubeconfig.conf", users)
+    assert edited["clusters"] == [{"name": "default", "cluster": cluster | {"server": LOCAL}}]
+    assert "rollout restart" in host.calls("kubectl")[-1]

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+import yaml
 
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.sections import sections
@@ -112,7 +113,12 @@ def by_file_of_the_environment(host):
     host.start_etcd(ETCD_CONFIG_FILE="/etcd.yaml")
 
 
-WAYS = [by_flags, by_words, by_environment, by_file, by_file_of_the_environment]
+def by_json_file(host):
+    host.write("/etcd.json", json.dumps(yaml.safe_load(YAML)))
+    host.start_etcd(["--config-file=/etcd.json"])
+
+
+WAYS = [by_flags, by_words, by_environment, by_file, by_json_file, by_file_of_the_environment]
 THERE = {
     "--endpoints": "https://127.0.0.1:2379",
     "--cacert": SERVICE["trusted-ca-file"],

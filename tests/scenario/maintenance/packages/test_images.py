@@ -22,9 +22,10 @@ def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_P
     host.write("/registry", "".join(f"{image}\n" for image in registry))
     host.write("/dump", dump.format(pause=pause))
     host.write("/log")
-    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml")
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", "apiVersion: v1\nkind: Pod")
     host.program("containerd", "cat /dump")
-    host.program("kubectl", "echo 'kubernetesVersion: v1.33.4'")
+    host.write("/configuration", "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n")
+    host.program("kubectl", "cat /configuration")
     host.program("ctr", "cat /images")
     host.program("pull", 'echo "$1" >> /log; grep -xF "$1" /registry >> /images')
     if crictl:

@@ -10,7 +10,7 @@ from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.plan import upgrade
 from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
 from orchestrator.commands.upgrade.services import checks, facts, output, plan
-from orchestrator.commands.upgrade.services.facts import RefusedSetting
+from orchestrator.commands.upgrade.services.facts import RefusedSetting, parse_flag_check
 from orchestrator.commands.upgrade.services.plan import ServiceLayout
 from orchestrator.commands.upgrade.services.rollback_target import rollback_target
 from orchestrator.commands.upgrade.services.steps import SwitchService
@@ -368,3 +368,13 @@ def test_etcd_is_rolled_back_only_while_a_member_has_the_older_minor_version():
 def test_rollback_needs_kept_binaries():
     with pytest.raises(Refused, match="binaries"):
         rolled_back()
+
+
+@pytest.mark.parametrize(
+    ("files", "is_refused"),
+    [([], True), (['{"failSwapOn": false}'], False), (["failSwapOn: false", "failSwapOn: true  # not false"], True)],
+)
+def test_swap_is_refused_unless_the_kubelets_last_file_allows_it(files, is_refused):
+    answer = "@@swap\n" + "".join(f"@@kubelet-config\n {text}\n" for text in files)
+
+    assert bool(parse_flag_check(answer)) is is_refused

@@ -2,19 +2,21 @@
 
 import pytest
 
+from orchestrator.commands.etcd.rebuild.facts import REBUILD, parse_machine
 from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST
 from tests.fakes.shellhost import ShellHost
 
 PLAN = "rebuild-1"
 OWN = f"/var/lib/orchestrator/{PLAN}"
 KUBELET = "/var/lib/kubelet/config.yaml"
+SETTINGS = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
 MEMBER = {"name": "cp-1", "peer": "https://a:2380", "cluster": "cp-1=https://a:2380", "token": "t", "bump": "1000"}
 
 
 @pytest.fixture
 def host(tmp_path):
     """A machine with a kubelet that is installed but disabled, and with settings of its own."""
-    made = ShellHost(tmp_path / "host", "sync", "kubeadm")
+    made = ShellHost(tmp_path / "host", "sync", "kubeadm", "kubectl")
     made.program("systemctl", "case $1 in is-enabled) echo disabled ;; is-active) echo inactive ;; esac")
     made.write(KUBELET, "of the machine")
     return made
@@ -27,7 +29,7 @@ def run(host, name, /, **values):
 def upload(host, tmp_path):
     """Put a recovery set and a snapshot on the host."""
     files = ShellHost(tmp_path / "set")
-    files.write(f"/set/host{KUBELET}", "of the cluster")
+    files.write(f"/set/host{KUBELET}", SETTINGS)
     files.write("/set/host/etc/kubernetes/pki/ca.key", "key", 0o600)
     files.write(f"/set/host/etc/kubernetes/orchestrator-{PLAN}/etcd.yaml", MANIFEST.format(data=DATA, pki="/pki"))
     files.program(
@@ -39,6 +41,10 @@ def upload(host, tmp_path):
 
 @pytest.fixture
 def rebuilt(host, tmp_path):
+    return rebuild(host, tmp_path)
+
+
+def rebuild(host, tmp_path):
     assert run(host, "claim_machine").returncode == 0
     upload(host, tmp_path)
     steps = {"install_files": {}, "restore_data": MEMBER | {"trailer": "yes"}, "start_kubelet": {}, "finish": {}}
@@ -49,7 +55,7 @@ def rebuilt(host, tmp_path):
 
 
 def test_machine_gets_the_files_and_the_data_before_its_kubelet_starts(rebuilt):
-    assert (rebuilt.read(KUBELET), rebuilt.read(f"{DATA}/member/snap/db")) == ("of the cluster", "restored")
+    assert (rebuilt.read(KUBELET), rebuilt.read(f"{DATA}/member/snap/db")) == (SETTINGS, "restored")
     assert rebuilt.path("/etc/kubernetes/pki/ca.key").stat().st_mode & 0o777 == 0o600
     assert [name for name, text in rebuilt.tree().items() if text == "key"] == ["etc/kubernetes/pki/ca.key"]
     assert rebuilt.calls("systemctl")[-1] == "systemctl restart kubelet"
@@ -75,3 +81,21 @@ def test_machine_with_etcd_data_is_not_claimed_and_no_other_script_touches_it(ho
     codes = [run(host, "claim_machine").returncode, run(host, "undo", keep="no").returncode]
 
     assert (codes, host.read(f"{DATA}/member/snap/db")) == ([6, 7], "theirs")
+
+
+@pytest.mark.slow
+def test_data_goes_where_a_symlink_points_and_undo_keeps_the_link_usable(host, tmp_path):
+    host.path("/var/ssd/etcd").mkdir(parents=True)
+    host.path(DATA).symlink_to("../ssd/etcd")
+
+    rebuild(host, tmp_path)
+
+    assert host.read("/var/ssd/etcd/member/snap/db") == "restored"
+    assert run(host, "undo", keep="no").returncode == 0
+    assert (host.path(DATA).is_symlink(), list(host.path(DATA).iterdir())) == (True, [])
+
+
+def test_other_files_in_the_data_directory_are_reported_before_the_rebuild(host):
+    host.write(f"{DATA}/ca.key")
+
+    assert parse_machine("cp-1", host.ask("cp-1", REBUILD, PLAN, DATA)).occupied == (f"other files in {DATA}",)

@@ -1,7 +1,12 @@
 """How etcd's service is made to join its cluster again, however it is configured: the real scripts."""
 
-import pytest
+import json
+from types import SimpleNamespace
 
+import pytest
+import yaml
+
+from orchestrator.commands.etcd.replace_member.steps import JoinByUnit
 from tests.fakes.shellhost import ShellHost
 
 DROP_INS = "/etc/systemd/system/etcd.service.d"
@@ -26,15 +31,12 @@ URL = "--advertise-client-urls=https://a:2379"
         (f"{URL} --initial-cluster-state=new", "conf",
          ["ExecStart=",
           f'ExecStart=/usr/bin/etcd {{}} "--initial-cluster={CLUSTER}" --initial-cluster-state=existing']),
-        ("--config-file=/etc/etcd.yaml", "yaml",
-         ["name: a", f'initial-cluster: "{CLUSTER}"', "initial-cluster-state: existing"]),
     ],
-    ids=["variables", "flags", "file"],
+    ids=["variables", "flags"],
 )  # fmt: skip
 def test_drop_in_overrides_the_member_list_until_it_is_removed(tmp_path, flags, file, lines):
     host = ShellHost(tmp_path, "sync")
     host.program("systemctl", SYSTEMCTL.replace("COMMAND", f"/usr/bin/etcd {flags}"))
-    host.write("/etc/etcd.yaml", "advertise-client-urls: https://a:2379\nname: a\ninitial-cluster-state: new\n")
     host.write(f"{DROP_INS}/orchestrator-hold-replace-1.conf")
     before = host.tree()
 
@@ -42,5 +44,25 @@ def test_drop_in_overrides_the_member_list_until_it_is_removed(tmp_path, flags, 
 
     assert done.returncode == 0, done.stderr
     assert host.read(f"{JOIN}.{file}").splitlines()[-len(lines) :] == [line.format(flags) for line in lines]
+    host.invoke("commands/etcd/replace_member/remove_join_files.sh", **PLACES)
+    assert host.tree() == before
+
+
+@pytest.mark.parametrize("write", [yaml.safe_dump, json.dumps])
+def test_member_with_a_config_file_joins_with_an_edited_copy(tmp_path, write):
+    settings = {"advertise-client-urls": "https://a:2379", "name": "a", "initial-cluster-state": "new"}
+    host = ShellHost(tmp_path, "sync")
+    host.program("systemctl", SYSTEMCTL.replace("COMMAND", "/usr/bin/etcd --config-file=/etc/etcd.yaml"))
+    host.write("/etc/etcd.yaml", write(settings), 0o640)
+    host.write(f"{DROP_INS}/orchestrator-hold-replace-1.conf")
+    before = host.tree()
+    step = SimpleNamespace(node="a", timeout_s=0, params=SimpleNamespace(**PLACES | {"units": [PLACES["units"]]}))
+    facts = SimpleNamespace(listed=SimpleNamespace(cluster=CLUSTER))
+
+    JoinByUnit().apply(SimpleNamespace(host=host.machine), step, facts, SimpleNamespace(guard=lambda: None))
+
+    joining = {"initial-cluster": CLUSTER, "initial-cluster-state": "existing"}
+    assert yaml.safe_load(host.read(f"{JOIN}.yaml")) == settings | joining
+    assert host.path(f"{JOIN}.yaml").stat().st_mode & 0o777 == 0o640
     host.invoke("commands/etcd/replace_member/remove_join_files.sh", **PLACES)
     assert host.tree() == before
