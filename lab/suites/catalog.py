@@ -108,6 +108,7 @@ SUITES = (
     _on_nodes("etcd-services", "etcd_services"),
     Suite("etcd-newest", _modules("lab", "etcd_backups etcd_restore"), environment=_NEWEST),
     _on_nodes("upgrade", "upgrade upgrade_shapes try_data"),
+    _on_nodes("upgrade-edits", "upgrade_edits"),
     _on_nodes("upgrade-faults", "upgrade_faults"),
     _on_nodes("upgrade-faults-ha", "upgrade_faults_three"),
     _on_nodes("upgrade-services", "upgrade_services"),

@@ -118,15 +118,20 @@ def customize(site):
             _edit_manifest(site, host, component)
         until(f"the edits on {host}", lambda host=host: not _missing_flags(site, host) and _is_ready(site, host), 600)
 
-    # The second node holds the address, because that is the one that a journey reboots.
-    keepalived.install(site.real.cluster, [site.planes[1], site.planes[0], *site.planes[2:]])
-    until("the API on its virtual IP", lambda: site.real.attempt("get", "--raw=/readyz").returncode == 0)
+    if holders := _address_holders(site):
+        keepalived.install(site.real.cluster, holders)
+    until("the API on its address", lambda: site.real.attempt("get", "--raw=/readyz").returncode == 0)
 
     worker = site.workers[0]
     site.access.ssh(worker, f"echo 'maxPods: {MAX_PODS}' >> /var/lib/kubelet/config.yaml; systemctl restart kubelet")
     site.real.kubectl("-n", "kube-system", "patch", "deployment/coredns", "-p", json.dumps(COREDNS_PATCH))
     site.real.kubectl("-n", "kube-system", "rollout", "status", "deployment/coredns")
     until("all edits to be in effect", lambda: not list(lost_settings(site, site.planes)))
+
+
+def _address_holders(site):
+    """The second node holds the address, because that is the one that a journey reboots. A single node needs none."""
+    return [site.planes[1], site.planes[0], *site.planes[2:]] if len(site.planes) > 1 else []
 
 
 def move_some_edits_to_kubeadm(site):
@@ -151,7 +156,7 @@ def lost_settings(site, control_plane_nodes):
         yield from (f"{host}: {flag} is gone" for flag in _missing_flags(site, host))
         if not site.access.ssh(host, "pgrep -f 'busybox slee[p] 86400' || true"):
             yield f"{host}: the static pod {OWN_POD} is not running"
-    for host in site.planes:
+    for host in _address_holders(site):
         if site.access.ssh(host, "systemctl is-active keepalived || true").strip() != "active":
             yield f"{host}: keepalived is not running"
         if site.access.ssh(host, "systemctl list-timers --no-legend 'orchestrator-*'").strip():

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from lab import cache, cluster, programs, ssh, state
+from lab import cache, cluster, keepalived, programs, ssh, state
 from lab.cluster import Request
 from lab.errors import LabError
 from lab.processes import attempt
@@ -92,6 +92,7 @@ class Journey:
         if self.state.journey != self.name:
             raise LabError(f"the cluster belongs to {self.state.journey}", remedy="start over, without --from-stage")
         self._connect()
+        keepalived.unplug_load_balancer(self.site.real.cluster)  # if it was off, it has its address again
 
     def remove_cluster(self):
         cluster.down(JOURNEY_CLUSTER)
