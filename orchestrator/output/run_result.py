@@ -129,7 +129,7 @@ class RestoreFindingShape(Shape):
     #: `NoLeader`, `NodeDead` (passed with `--skip-node`), `NodeBack` (recreated, without a heartbeat), `NodeSilent` (no
     #: heartbeat), `NodeNotReady`, `NodeUnknown` (joined after the snapshot), `VolumesBack` (recreated PVs),
     #: `VolumesLost` (deleted PVs), `PodsOfUnknownNodes`, `NotBack` (a workload is missing ready pods), `PodsNotReady`,
-    #: `OutdatedAddons` (kube-proxy is older than the control plane) or `ApiUnread` (the API did not respond).
+    #: `OutdatedAddons` (kube-proxy or CoreDNS needs an upgrade) or `ApiUnread` (the API did not respond).
     check: str
     text: str  # What is wrong.
     remedy: str  # What to do, or what happens automatically.

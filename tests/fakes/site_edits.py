@@ -20,7 +20,9 @@ def kubeadms_addon(name, version):
     container = {"name": name, "image": f"registry.k8s.io/{name}:v{version}"}
     template = {"spec": {"containers": [container], "nodeSelector": {"kubernetes.io/os": "linux"}}}
     kind = "Deployment" if name == "coredns" else "DaemonSet"
-    return {"kind": kind, "metadata": {"name": name}, "spec": {"template": template}}
+    fields = {"f:spec": {"f:template": {"f:spec": {"f:containers": {f'k:{{"name":"{name}"}}': {"f:image": {}}}}}}}
+    metadata = {"name": name, "managedFields": [{"manager": "kubeadm", "fieldsV1": fields}]}
+    return {"kind": kind, "metadata": metadata, "spec": {"template": template}}
 
 
 def _unpack(content):

@@ -30,6 +30,7 @@ class FindingKind(StrEnum):
     HEALTH_CHECK_FAILING = "health_check_failing"
     API_SERVER_DETACHED = "api_server_detached"
     ADDONS_OUTDATED = "addons_outdated"
+    CLUSTER_EMPTY = "cluster_empty"
 
 
 #: The kinds that are not shown as their value with spaces.
@@ -63,7 +64,8 @@ def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
         FindingKind.NODE_LEFT_EXCLUDED: tuple(n.node.name for n in seen.nodes if n.left_excluded),
         FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in seen.checks if each.failure),
         FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*seen.etcd.strays, *seen.detached))),
-        FindingKind.ADDONS_OUTDATED: ("kube-proxy",) if seen.outdated_addons else (),
+        FindingKind.ADDONS_OUTDATED: tuple(seen.outdated_addons.versions) if seen.outdated_addons else (),
+        FindingKind.CLUSTER_EMPTY: ("no workloads",) if seen.empty else (),
     }
 
 

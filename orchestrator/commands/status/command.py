@@ -39,6 +39,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     settings = info.server_settings() if api_servers else []
     trial = served_trial(settings)
     seen = replace(seen, detached=control_plane.detached_api_servers(reader, nodes, api_servers, settings))
+    seen = replace(seen, empty=control_plane.looks_empty(seen, api_servers))
     if api_servers and not trial:  # a trial keeps the old add-ons on purpose
         seen = replace(seen, outdated_addons=control_plane.old_addons(reader, seen))
     return StatusReport(

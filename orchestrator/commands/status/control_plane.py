@@ -37,6 +37,16 @@ def detached_api_servers(
     return tuple(n.name for n in nodes if n.name in ready and any(each.address in missing for each in n.addresses))
 
 
+def looks_empty(seen: Overview, api_servers: Sequence[Pod]) -> bool:
+    """Return whether the API server has no more than it would have on a new etcd, as after the loss of its disk."""
+    # A kubelet that restarts registers its node and its static pods again, but only kubeadm sets the node's role.
+    if seen.applications or any(state.node.control_plane for state in seen.nodes):
+        return False
+    version = parse(seen.server_version)
+    may_scale_to_zero = bool(version and version.vendor)
+    return bool(api_servers) or not (seen.nodes or may_scale_to_zero)
+
+
 def old_addons(reader: ClusterReader, seen: Overview) -> OutdatedAddons | None:
     """Return the outdated add-ons. They are upgraded last, so they only count once no control plane node is behind."""
     version = parse(seen.server_version)

@@ -7,11 +7,14 @@ _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbu
 #: Without a namespace, so that `status` needs only one role.
 _LOCK = need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True)
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
+_KUBEADM = need.rules("", "configmaps", "get", name="kubeadm-config", optional=True)
 
 
 FEATURE = Feature(
     commands=(
         Command("status", "Show a summary of the cluster, and what needs attention", "commands.status.cli:status"),
     ),
-    permissions={"status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK, *_API_SERVERS)},
+    permissions={
+        "status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK, *_API_SERVERS, *_KUBEADM)
+    },
 )

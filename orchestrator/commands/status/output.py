@@ -221,6 +221,11 @@ def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows:
 
 
 def _control_plane_problems(seen: Overview) -> Iterator[str]:
+    if seen.empty:
+        yield (
+            "the API server that answered has no workloads and no control plane nodes: its etcd member may have lost "
+            f"its data, and started an empty cluster. To check: {suggest.orchestrator('etcd status')}"
+        )
     for node in seen.etcd.strays:
         repair = suggest.orchestrator("etcd replace-member", node)
         yield f"node {node} serves a different etcd cluster, whose writes will be lost. To repair it: {repair}"
@@ -373,6 +378,7 @@ def _notable_first(
 def cluster_status(status: StatusReport) -> schema.ClusterStatus:
     """Return the document of `status`."""
     seen, credentials = status.seen, status.credentials
+    addons = seen.outdated_addons
     return build(
         schema.ClusterStatus,
         read_at=iso(status.at),
@@ -398,7 +404,9 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         trial=trials.document(status.trial),
         run=status.run,
         detached_api_servers=list(seen.detached),
-        outdated_kube_proxy=str(seen.outdated_addons.kube_proxy) if seen.outdated_addons else None,
+        outdated_kube_proxy=str(addons.kube_proxy) if addons and addons.kube_proxy else None,
+        outdated_core_dns=str(addons.coredns) if addons and addons.coredns else None,
+        empty=seen.empty,
         health_checks=[
             schema.HealthCheckShape(each.check.name, not each.failure, list(each.problems.values()), each.error)
             for each in seen.checks

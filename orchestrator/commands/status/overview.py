@@ -144,6 +144,7 @@ class Overview:
     checks: tuple[CheckResult, ...] = ()  # the user's health checks, and the built-in ones that apply
     detached: tuple[str, ...] = ()  # nodes whose API server is ready, but is no endpoint of the `kubernetes` Service
     outdated_addons: OutdatedAddons | None = None
+    empty: bool = False  # the API server that answered seems to have a new, empty etcd
 
 
 @dataclass(frozen=True, slots=True)

@@ -243,6 +243,8 @@ class ClusterStatus(Document):
     #: Nodes whose API server is ready, but is not an endpoint of the `kubernetes` Service.
     detached_api_servers: list[str] = []
     outdated_kube_proxy: str | None = None  # The version of kube-proxy, if it is older than the control plane.
+    outdated_core_dns: str | None = None  # The version of CoreDNS, if kubeadm would deploy a newer one.
+    empty: bool = False  # The API server that answered has no workloads and no control plane nodes, as on a new etcd.
 
 
 class FleetStatusRow(FleetRow):

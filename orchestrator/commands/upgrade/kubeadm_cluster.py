@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import disables
 from orchestrator.cluster.facts.services import ClusterServices
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade import offers
@@ -149,7 +148,7 @@ def find_path(
 
 def find_outdated_addons(reader: ClusterReader, state: KubeadmCluster) -> OutdatedAddons | None:
     """Return the addons if they are older than every API server, and this upgrade can fix that."""
-    if disables(state.configuration, "proxy") or not set(state.selected) & set(state.control_planes):
+    if not set(state.selected) & set(state.control_planes):
         return None
     return outdated_addons(reader, state.current)
 

@@ -147,7 +147,7 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
     if upgrade.addons:
-        lines += _labelled("Add-ons", f"kube-proxy is only at {upgrade.addons.kube_proxy}; it and CoreDNS are upgraded")
+        lines += _labelled("Add-ons", f"upgraded from {upgrade.addons.listed}")
     if kept := _kept_edits(upgrade.plan):
         lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:

@@ -2,28 +2,51 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.kubeadm import disables, load_configuration
+from orchestrator.cluster.facts.manifest import Manifest, value_at
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import ApiForbidden, ApiNotFound
-from orchestrator.kube.versions import Version, parse
+from orchestrator.kube.versions import Version
 
-_DAEMON_SETS = "/apis/apps/v1/namespaces/kube-system/daemonsets"
+_KUBE_SYSTEM = "/apis/apps/v1/namespaces/kube-system"
+#: A release of kubeadm -> its CoreDNS, which is the oldest that later releases deploy.
+#: Source: kubeadm, `constants.CoreDNSVersion`.
+COREDNS_SINCE = {
+    Version(1, 33, 4): Version(1, 12, 0),
+    Version(1, 34, 3): Version(1, 12, 1),
+    Version(1, 35, 4): Version(1, 13, 1),
+    Version(1, 36, 3): Version(1, 14, 2),
+    Version(1, 37, 2): Version(1, 14, 6),
+}
 
 
 @dataclass(frozen=True, slots=True)
 class OutdatedAddons:
-    """The version of kube-proxy, and the newer one of the control plane."""
+    """The versions of the add-ons that are outdated, and that of the control plane."""
 
-    kube_proxy: Version
+    kube_proxy: Version | None
+    coredns: Version | None
     control_plane: Version
 
     def __str__(self) -> str:
-        return (
-            f"the add-ons are outdated: kube-proxy is {self.kube_proxy}, but the control plane is "
-            f"{self.control_plane}, and CoreDNS may be as old"
-        )
+        return f"the add-ons are outdated: the control plane is {self.control_plane}, but the cluster has {self.listed}"
+
+    @property
+    def versions(self) -> dict[str, Version]:
+        """The outdated add-ons, by name."""
+        both = {"kube-proxy": self.kube_proxy, "CoreDNS": self.coredns}
+        return {name: version for name, version in both.items() if version}
+
+    @property
+    def listed(self) -> str:
+        """Their names and versions, as text."""
+        return " and ".join(f"{name} {version}" for name, version in self.versions.items())
 
     @property
     def remedy(self) -> str:
@@ -31,16 +54,56 @@ class OutdatedAddons:
         return str(suggest.orchestrator("upgrade apply", "--to", str(self.control_plane).removeprefix("v")))
 
 
+@dataclass(frozen=True, slots=True)
+class _AddonImage:
+    """The image of an add-on. The defaults are for one that is missing, or cannot be read."""
+
+    version: Version | None = None
+    by_kubeadm: bool = False  # kubeadm has set it, and not to a digest
+
+    def version_below(self, expected: Version | None) -> Version | None:
+        """Return the version if it is older than expected."""
+        own = self.version
+        return own if own and expected and (own.line, own.patch) < (expected.line, expected.patch) else None
+
+
 def outdated_addons(reader: ClusterReader, control_plane: Version) -> OutdatedAddons | None:
-    """Compare kube-proxy with the control plane. None if it is current, or if its version cannot be read."""
+    """Return the add-ons that kubeadm would upgrade. None if they are current, or their versions cannot be read."""
     # Source: kubeadm, `phases/addons`: kube-proxy's tag is the Kubernetes version, and CoreDNS is upgraded with it.
-    try:
-        daemon_sets = reader.manifests(_DAEMON_SETS, name="kube-proxy")
-    except (ApiForbidden, ApiNotFound):
+    proxy = _read_image(reader, "daemonsets", "kube-proxy")
+    old_proxy = proxy.version_below(control_plane)
+    if proxy.by_kubeadm and not old_proxy:
+        return None  # kubeadm has upgraded the add-ons, so an older CoreDNS was patched or skipped on purpose
+    dns = _read_image(reader, "deployments", "coredns")
+    expected = max((coredns for since, coredns in COREDNS_SINCE.items() if since <= control_plane), default=None)
+    old_dns = dns.version_below(expected) if dns.by_kubeadm else None
+    if not old_proxy and not old_dns:
         return None
-    for daemon_set in daemon_sets:
-        image = daemon_set["spec"]["template"]["spec"]["containers"][0]["image"]
-        version = parse(image.partition("@")[0].rpartition(":")[2])
-        if version and (version.line, version.patch) < (control_plane.line, control_plane.patch):
-            return OutdatedAddons(version, control_plane)
-    return None
+    try:
+        configuration = reader.kubeadm_configuration()
+    except ApiForbidden:
+        configuration = ""
+    if disables(configuration, "proxy"):
+        old_proxy = None
+    is_pinned = value_at(load_configuration(configuration), "dns", "imageTag")
+    if not configuration or is_pinned or disables(configuration, "dns"):
+        old_dns = None
+    return OutdatedAddons(old_proxy, old_dns, control_plane) if old_proxy or old_dns else None
+
+
+def _read_image(reader: ClusterReader, resource: str, name: str) -> _AddonImage:
+    try:
+        found = reader.manifests(f"{_KUBE_SYSTEM}/{resource}", name=name)
+    except (ApiForbidden, ApiNotFound):
+        found = []
+    if not found:
+        return _AddonImage()
+    pod = Manifest(name, json.dumps(found[0]["spec"]["template"]))
+    return _AddonImage(pod.version, by_kubeadm=_image_managers(found[0], name) == {"kubeadm"} and "@" not in pod.image)
+
+
+def _image_managers(addon: Mapping[str, Any], container: str) -> set[str]:
+    # Source: Kubernetes' documentation, "Server-Side Apply": whoever changes a field becomes its manager.
+    path = ("fieldsV1", "f:spec", "f:template", "f:spec", "f:containers", f'k:{{"name":"{container}"}}', "f:image")
+    entries = addon["metadata"].get("managedFields") or ()
+    return {entry.get("manager") for entry in entries if value_at(entry, *path) is not None}

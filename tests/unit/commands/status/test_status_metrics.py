@@ -53,6 +53,7 @@ def test_the_file_has_times_nodes_and_the_number_of_findings():
         'findings{context="prod",kind="health_check_failing"}': 0,
         'findings{context="prod",kind="api_server_detached"}': 0,
         'findings{context="prod",kind="addons_outdated"}': 0,
+        'findings{context="prod",kind="cluster_empty"}': 0,
         'node_ready{context="prod",node="n1"}': 1,
         'node_ready{context="prod",node="n2"}': 0,
         'node_reboot_required{context="prod",node="n1"}': 1,
