@@ -26,6 +26,7 @@ from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases, unkept
 from tests.fakes.site import FakeSite
 from tests.fakes.site_world import At
+from tests.fakes.step_rules import CheckedActions
 from tests.fakes.time import FakeClock, FakeWorkers
 
 
@@ -51,6 +52,7 @@ class Simulation:
         self.site, self.home, self._monkeypatch = site, home, monkeypatch
         self.host_lock, self.object_server = FakeLeases(site.clock), None
         self._servers = ExitStack()
+        self.stalled_steps = set()  # see `CheckedActions`
         home.mkdir(exist_ok=True)
         self.kubeconfig = home / "config"
         self.kubeconfig.write_bytes(site.planes()[0].files[ADMIN_CONF])
@@ -165,7 +167,8 @@ class SimulatedApp(App):
             return FakeWorkers(self.clock, self._site.next_at)
 
         quiet, recipients = self.settings.quiet, self.settings.backup_recipients
-        return Actions(Tools(self.clock, make_workers, self.start_process, quiet=quiet, backup_recipients=recipients))
+        tools = Tools(self.clock, make_workers, self.start_process, quiet=quiet, backup_recipients=recipients)
+        return CheckedActions(Actions(tools), self._life, self._simulation.stalled_steps)
 
     def start_process(self, argv, **how):
         if list(argv[: len(own_command())]) != own_command():

@@ -31,6 +31,7 @@ class Reference:
     problems: list[str]
     executed: set[str]  # the kinds of steps
     deaths: list  # where its process could have been killed
+    stalled: set[str]  # the kinds of steps that did nothing at first, and would never have tried again
 
 
 @contextmanager
@@ -83,7 +84,9 @@ def undisturbed(tmp_path_factory):
         with prepared(OPERATIONS[name], tmp_path_factory.mktemp("operation")) as (simulation, line):
             simulation.run(line, life=life)
             deaths = [point for point in life.points() if point.kind == "write"]
-            return Reference(problems(OPERATIONS[name], simulation.site), executed_kinds(), deaths)
+            return Reference(
+                problems(OPERATIONS[name], simulation.site), executed_kinds(), deaths, simulation.stalled_steps
+            )
 
     return run
 
@@ -116,3 +119,7 @@ def test_every_kind_of_step_runs_in_some_operation(undisturbed):
     executed = {kind for name in OPERATIONS for kind in undisturbed(name).executed}
 
     assert sorted(action_types().keys() - executed) == []
+
+
+def test_no_step_depends_on_what_its_first_probe_saw(undisturbed):
+    assert {kind for name in OPERATIONS for kind in undisturbed(name).stalled} == set()
