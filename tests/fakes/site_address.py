@@ -3,7 +3,7 @@
 from orchestrator.maintenance.api_address import steps
 from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
 from tests.fakes.services import section
-from tests.fakes.site_parts import HostPart
+from tests.fakes.site_parts import HostPart, ScriptFailed
 
 VIRTUAL_IP = "198.18.0.100"
 
@@ -26,6 +26,7 @@ class AddressOnHost(HostPart):
     Attributes:
         timer: When the host starts keepalived by itself; None without a timer.
         checks_api: keepalived has a `track_script`.
+        takes_over: Its manager takes the address when another host releases it.
         released_while_serving: For each handover, whether the host's API server was still up.
     """
 
@@ -34,6 +35,7 @@ class AddressOnHost(HostPart):
         self.manager, self.timer, self.checks_api = "", None, True
         self.runs = self.enabled = self.holds = False
         self.released_while_serving = []
+        self.interface, self.takes_over = "eth0", True
 
     def answers(self):
         return {ADDRESS: self._describe}
@@ -50,6 +52,7 @@ class AddressOnHost(HostPart):
         parts = [
             section("endpoint", self.site.endpoint, "api.example.org", text=VIRTUAL_IP),
             section("addresses", text="\n".join(f"2: eth0    inet {address}/24 scope global" for address in own)),
+            section("links", text=f"1: lo: <LOOPBACK,UP>\n2: {self.interface}: <BROADCAST,UP>"),
         ]
         if self.manager == KUBE_VIP:
             parts.append(section("kube-vip", text=f"address={VIRTUAL_IP}"))
@@ -64,6 +67,9 @@ class AddressOnHost(HostPart):
 
     def hand_over(self, manager, pause_s, **_):
         others = [m.virtual_ip for m in self.site.planes() if m is not self.machine and m.on and m.virtual_ip.runs]
+        if not others[0].takes_over:
+            self.holds = manager == KEEPALIVED  # the script starts it again
+            raise ScriptFailed(f"no other host took over {VIRTUAL_IP}")
         self.holds, others[0].holds = False, True
         self.released_while_serving.append(self.machine.up("kube-apiserver"))
         if manager == KEEPALIVED:

@@ -13,6 +13,7 @@ for url in "$(kubeconfig_value /etc/kubernetes/admin.conf server)" "$@"; do
   heading endpoint "$url" "$name"; resolve "$name" 2> /dev/null | body
 done
 ask addresses ip -o address show
+ask links ip -o link show
 for process in $(programs kube-vip); do
   heading kube-vip
   { lines_of "$process" environ; for flag in address vip; do echo "address=$(argument "$process" "$flag")"; done; } |
@@ -25,6 +26,8 @@ ask enabled systemctl is-enabled keepalived
 # Source: keepalived.conf(5): `#` and `!` begin comments.
 heading keepalived-words
 find -L /etc/keepalived -type f -name '*.conf' -exec cat {} + 2> /dev/null |
-  sed -e 's/[#!].*//' -e 's/auth_pass[[:space:]]*[^[:space:]]*//' -e 's/}/ } /g' | tr -s ' \t\r{/' '\n' |
-  grep -x -E '[0-9a-fA-F]*[.:][0-9a-fA-F.:]+|[}]|virtual_ipaddress.*|nopreempt|track_(script|process|file)' | body
+  sed -e 's/[#!].*//' -e 's/auth_pass[[:space:]]*[^[:space:]]*//' -e 's/}/ } /g' |
+  sed -E 's/(priority|weight)[[:space:]]+/\1=/g' | tr -s ' \t\r{/' '\n' |
+  grep -x -E -e '[0-9a-fA-F]*[.:][0-9a-fA-F.:]+|[}]|virtual_ipaddress.*|nopreempt|track_(script|process|file)' \
+    -e 'vrrp_script|(priority|weight)=-?[0-9]+' | body
 heading end

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.shell import script
@@ -22,11 +23,19 @@ _HTTPS_PORT = 443
 
 
 @dataclass(frozen=True, slots=True)
+class VrrpPriority:
+    """The priority of a keepalived while its health checks pass, and while they fail."""
+
+    healthy: int
+    failing: int
+
+
+@dataclass(frozen=True, slots=True)
 class HostAddresses:
     """What one host knows about the API's address."""
 
     endpoints: Mapping[str, int]  # IP address of the API -> its port
-    own: frozenset[str]  # the addresses on its interfaces
+    own: Mapping[str, str]  # each of its addresses -> the interface
     managers: Mapping[str, str]  # address -> the program that would put it on this host
     configured: frozenset[str]  # the addresses in keepalived's configuration, even if keepalived is stopped
     keepalived_runs: bool  # as a service
@@ -34,6 +43,8 @@ class HostAddresses:
     paused: bool  # this program has stopped keepalived, and a timer will start it
     #: keepalived would take the address after a boot, whether or not the API server is up.
     takes_blindly: bool
+    priority: VrrpPriority | None  # None unless the priority alone decides whether keepalived takes the address
+    interfaces: frozenset[str]  # with their alternative names; empty if they are unknown
 
 
 def parse_addresses(node: str, answer: str) -> HostAddresses:
@@ -65,10 +76,45 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         for value in re.findall(r"[=,]([^,\s]+)", section.text):
             managers |= dict.fromkeys(resolved.get(value) or _addresses([value]), KUBE_VIP)
 
-    own = _addresses(re.findall(r" inet6? ([^/\s]+)", parts.text("addresses")))
+    assigned = re.findall(r"(\S+) +inet6? ([^/\s]+)", parts.text("addresses"))
+    own = {address: interface for interface, word in assigned for address in _addresses([word])}
+    interfaces = frozenset(re.findall(r"(?:^\d+:|altname) ([^:@\s\\]+)", parts.text("links"), re.MULTILINE))
     is_careful = any(word == "nopreempt" or word.startswith("track_") for word in words)
     enabled = parts.text("enabled") == "enabled"
-    return HostAddresses(endpoints, own, managers, configured, runs, enabled, paused, takes_blindly=not is_careful)
+    return HostAddresses(
+        endpoints,
+        own,
+        managers,
+        configured,
+        runs,
+        enabled,
+        paused,
+        takes_blindly=not is_careful,
+        priority=_priority(words),
+        interfaces=interfaces,
+    )
+
+
+def _priority(words: Sequence[str]) -> VrrpPriority | None:
+    """Return the priority of keepalived's only instance, if its checks are scripts that all have a weight."""
+    # Source: keepalived.conf(5), `vrrp_script`: a positive weight is added on success, and a negative one on failure.
+    # A failing script without a weight takes the instance out of the election.
+    priorities = [int(word.partition("=")[2]) for word in words if word.startswith("priority=")]
+    weights = [int(word.partition("=")[2]) for word in words if word.startswith("weight=")]
+    all_have_weights = len(weights) == words.count("vrrp_script") and all(weights)
+    if len(priorities) != 1 or not all_have_weights or {"nopreempt", "track_process", "track_file"} & set(words):
+        return None
+    return VrrpPriority(
+        healthy=priorities[0] + sum(weight for weight in weights if weight > 0),
+        failing=priorities[0] + sum(weight for weight in weights if weight < 0),
+    )
+
+
+def kube_vip_interface(pod: Manifest) -> str:
+    """Return the interface that a kube-vip pod is set to use; "" if it finds one itself, or for any other pod."""
+    if KUBE_VIP not in pod.image and pod.pod_name != KUBE_VIP:
+        return ""
+    return pod.variables.get("vip_interface") or pod.flag("interface")
 
 
 def _addresses(words: Iterable[str]) -> frozenset[str]:
@@ -114,6 +160,14 @@ def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
         is_shared = len(hosts) > 1 and all(address in host.endpoints for host in hosts.values())
         if managers or (holders and is_shared):
             configured = tuple(node for node, host in hosts.items() if address in host.configured)
-            blind = tuple(node for node in configured if node in managers and hosts[node].takes_blindly)
+            running = {node: hosts[node] for node in configured if node in managers}
+            blind = tuple(node for node, host in running.items() if host.takes_blindly or _always_wins(node, running))
             found.append(ApiAddress(address, port, holders, managers, configured, blind))
     return max(found, key=lambda each: bool(each.managers), default=None)
+
+
+def _always_wins(node: str, hosts: Mapping[str, HostAddresses]) -> bool:
+    """Return whether a node has the highest priority even while its health checks fail."""
+    own = hosts[node].priority
+    others = [host.priority for name, host in hosts.items() if name != node]
+    return bool(others) and all(own and other and own.failing > other.healthy for other in others)

@@ -29,6 +29,6 @@ def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: 
     if reboots and blind:
         lines.append(
             f"API downtime: possible after the boot of {names(blind)}, where keepalived may take "
-            f"{address.address} before the API server is up. It has no track_script."
+            f"{address.address} before the API server is up. It has no track_script, or one with too little weight."
         )
     return lines

@@ -11,6 +11,7 @@ from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import HostError
+from orchestrator.maintenance.api_address.facts import KUBE_VIP
 from orchestrator.maintenance.api_address.survey import read_addresses, read_reachable
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
@@ -40,20 +41,22 @@ class HandOverAddress(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         holds: bool = False
+        interface: str = ""  # the one that has the address
         other_holders: list[str] = []
         ready: list[str] = []  # the successors that can take the address, and have a working API server
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         address = step.params.virtual_ip
         url = f"https://{f'[{address}]' if ':' in address else address}:{step.params.port}"
-        holds = address in read_addresses(reader, step.node, url).own
-        if not holds:
+        own = read_addresses(reader, step.node, url).own
+        if address not in own:
             return self.Facts()
         others = read_reachable(reader, step.params.successors, url)
         able = [node for node, host in others.items() if address in host.managers and not host.paused]
         problems = attempt_all(able, lambda node: parse_api(reader.ask(node, queries.API, "0"))[0])
         return self.Facts(
             holds=True,
+            interface=own[address],
             other_holders=[node for node, host in others.items() if address in host.own],
             ready=[each.item for each in problems if not each.error and not each.value],
         )
@@ -78,6 +81,11 @@ class HandOverAddress(Converge):
         run.guard()
         argv = invocation(HAND_OVER, manager=p.manager, address=p.virtual_ip, port=str(p.port), pause_s=str(PAUSE_S))
         remedy = f"check the log of {p.manager} on {names(facts.ready)}, then resume"
+        if p.manager == KUBE_VIP:  # Source: dell/omnia#4992: its election may go through the address itself
+            remedy += (
+                f"\nif no node has the address, add it on {step.node}, and delete it there once another node has it:"
+                f"\n`ip address add {p.virtual_ip} dev {facts.interface}`"
+            )
         run_command(writer, step.node, argv, timeout_s=_COMMAND_S, remedy=remedy)
         drop_cached_facts(writer, *facts.ready)
 

@@ -116,10 +116,11 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
     summary, warnings = _summary(machines, request), (*edited, *of_hosts)
     if edits:
-        site = read_inheritance(reader, names, machines[0].host, machines[0].address)
+        sites = [read_inheritance(reader, names, machine.host, machine.address) for machine in machines]
+        lacking = dict.fromkeys(pair for site in sites for pair in site.lacking.items())
         address = find_address(reader, names, f"https://{cluster.endpoint}")
-        summary += _describe_inheritance(site, edits)
-        warnings += tuple(f"the static pod {file} is not copied, because {why}" for file, why in site.lacking.items())
+        summary += _describe_inheritance(sites[0], edits)
+        warnings += tuple(f"the static pod {file} is not copied, because {why}" for file, why in lacking)
         warnings += _warnings(nodes, machines, cluster, address)
     return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
 

@@ -7,8 +7,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestrator.cluster.facts.kubeadm import data_dir
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
+from orchestrator.maintenance.api_address.facts import kube_vip_interface
+from orchestrator.maintenance.api_address.survey import read_addresses
 from orchestrator.maintenance.site.facts import copy_for, take_inventory
 from orchestrator.maintenance.site.survey import list_paths, read_inventory
 from orchestrator.transport.locate import network_address
@@ -35,7 +38,8 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
     pods, lacking = {}, {}
     for name, pod in {name: pod for node in reversed(peers) for name, pod in by_name[node].items()}.items():
         text, why = copy_for({node: (addresses[node], by_name[node].get(name)) for node in peers}, address)
-        if text:
+        why = why or _missing_interface(reader, host, pod)
+        if not why:
             pods[posixpath.basename(pod.path)] = text
         else:
             lacking[posixpath.basename(pod.path)] = why
@@ -47,6 +51,15 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
     present = list_paths(reader, host, wanted).existing
     files = (*source.settings, *(path for path in wanted if path not in present))
     return Inheritance(pods, files, source.directories, lacking)
+
+
+def _missing_interface(reader: ClusterReader, host: str, pod: Manifest) -> str:
+    """Return why a kube-vip pod could not put the API's address on this host, or ""."""
+    wanted = kube_vip_interface(pod)
+    present = read_addresses(reader, host).interfaces if wanted else frozenset()
+    if not present or wanted in present:
+        return ""
+    return f"{host} has no interface {wanted}: copy it yourself, with one of {', '.join(sorted(present - {'lo'}))}"
 
 
 def read_etcd_directory(reader: ClusterReader, host: str) -> tuple[str, tuple[str, ...]]:

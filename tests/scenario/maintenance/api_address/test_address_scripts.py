@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
+from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP, find_api_address
 from orchestrator.maintenance.api_address.survey import read_addresses
 from tests.fakes.shellhost import ShellHost
 
@@ -45,7 +45,7 @@ def test_keepalived_is_recognized_without_printing_its_password(host):
 
     found = read_addresses(host, "cp-1")
 
-    assert (found.endpoints, found.own, found.managers) == ({VIP: 8443}, {VIP}, {VIP: KEEPALIVED})
+    assert (found.endpoints, found.own, found.managers) == ({VIP: 8443}, {VIP: "eth0"}, {VIP: KEEPALIVED})
     assert found.takes_blindly
     assert "12.34" not in host.ask("cp-1", ADDRESS)
 
@@ -88,3 +88,23 @@ def test_kube_vip_is_asked_to_exit(host):
 
     assert hand_over(host, KUBE_VIP).returncode == 0
     assert host.calls("kill", "systemctl") == ["kill -TERM kube-vip"]
+
+
+def test_interfaces_of_a_host_that_has_not_joined_yet(host):
+    host.path("/etc/kubernetes/admin.conf").unlink()
+    host.write("/addresses", "2: ens3: <UP> mtu 1500\\    altname enp0s3\n3: bond0.7@bond0: <UP> mtu 1500\n")
+
+    assert read_addresses(host, "new-1").interfaces == {"ens3", "enp0s3", "bond0.7"}
+
+
+@pytest.mark.parametrize(("weight", "blind"), [("weight -5", ("cp-1",)), ("weight -60", ()), ("", ())])
+def test_health_check_with_too_little_weight_does_not_count(host, weight, blind):
+    """Source: lablabs/ansible-role-rke2#60."""
+    hosts = {}
+    for node, priority in (("cp-1", 150), ("cp-2", 100)):
+        check = f"vrrp_script api {{\n  script /etc/check.sh\n  {weight}\n}}"
+        instance = CONFIGURATION.replace("# nopreempt", f"priority  {priority}\n  track_script {{ api }}")
+        host.write("/etc/keepalived/keepalived.conf", check + instance)
+        hosts[node] = read_addresses(host, node)
+
+    assert find_api_address(hosts).blind == blind

@@ -102,3 +102,23 @@ def test_keepalived_without_a_health_check_is_announced_as_possible_downtime(sit
     site.machines["cp-2"].virtual_ip.checks_api = False
 
     assert "API downtime: possible after the boot of cp-2" in run("reboot cp-2 --yes").err
+
+
+def test_address_that_no_kube_vip_takes_over_stops_the_run_with_a_way_to_restore_it(site, run):
+    """Source: dell/omnia#4992: kube-vip needs the address itself for its election."""
+    use_virtual_ip(site, "kube-vip")
+    site.machines["cp-2"].virtual_ip.takes_over = False
+    boots = site.machines["cp-1"].boots
+
+    stopped = run("reboot cp-1 --yes", code=11)
+
+    assert f"ip address add {VIRTUAL_IP} dev eth0" in stopped.err
+    assert site.machines["cp-1"].boots == boots
+
+
+def test_address_that_a_former_leader_still_has_is_announced_as_downtime(site, run):
+    """Source: kube-vip/kube-vip#996."""
+    use_virtual_ip(site, "kube-vip")
+    site.machines["cp-2"].virtual_ip.holds = True
+
+    assert f"API downtime: requests to {VIRTUAL_IP} may fail" in run("reboot cp-1 --yes").err

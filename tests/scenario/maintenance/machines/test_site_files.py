@@ -68,6 +68,18 @@ def test_what_a_new_node_will_lack_is_named(site, run):
     assert "set up keepalived on new-1" in output
 
 
+@pytest.mark.parametrize(("interface", "copied"), [("eth0", True), ("ens192", False)])
+def test_kube_vip_is_only_copied_to_a_host_that_has_its_interface(site, run, interface, copied):
+    for machine in site.planes():
+        machine.files[KUBE_VIP] = static_pod("kube-vip", "--interface=eth0").encode()
+    site.spares["new-1"].virtual_ip.interface = interface
+
+    output = " ".join(run(ADD).err.split())
+
+    assert (KUBE_VIP in site.machines["new-1"].files) is copied
+    assert ("new-1 has no interface eth0" in output) is not copied
+
+
 def test_lost_and_found_on_etcds_disk_does_not_fail_the_join(site, run):
     site.spares["new-1"].joining.site_files["/var/lib/etcd/lost+found"] = b""
 

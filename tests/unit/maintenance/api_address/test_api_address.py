@@ -1,11 +1,20 @@
 """Who holds the API's address, what the confirmation says about it, and the steps that move it."""
 
+import json
+
 import pytest
 
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.api_address import plan
-from orchestrator.maintenance.api_address.facts import KEEPALIVED_POD, ApiAddress, find_api_address, parse_addresses
+from orchestrator.maintenance.api_address.facts import (
+    KEEPALIVED_POD,
+    ApiAddress,
+    find_api_address,
+    kube_vip_interface,
+    parse_addresses,
+)
 from orchestrator.maintenance.api_address.output import describe
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.machines.remove import plan as removal
@@ -96,3 +105,22 @@ def test_removal_disables_keepalived_only_after_the_first_irreversible_step(ids,
     at = actions.index(irreversible)
     assert DrainParams.ACTION in actions[:at]
     assert actions[at - 1 : at + 2] == ["address.hand_over", irreversible, "address.disable_keepalived"]
+
+
+@pytest.mark.parametrize(
+    ("words", "blind"),
+    [("weight=2", ("cp-1",)), ("weight=20", ()), ("weight=2 nopreempt", ()), ("weight=2 vrrp_script", ())],
+)
+def test_node_whose_failed_check_still_leaves_it_the_highest_priority_takes_the_address_blindly(words, blind):
+    def keepalived(priority):
+        text = f"vrrp_script {words} priority={priority} track_script }} virtual_ipaddress {VIP} }}"
+        return host(section("keepalived-words", text=text), section("unit", text="active"))
+
+    assert find_api_address({"cp-1": keepalived(110), "cp-2": keepalived(100)}).blind == blind
+
+
+@pytest.mark.parametrize(("image", "interface"), [("ghcr.io/kube-vip/kube-vip:v1", "bond0"), ("haproxy", "")])
+def test_only_kube_vip_needs_an_interface(image, interface):
+    container = {"image": image, "env": [{"name": "vip_interface", "value": "bond0"}]}
+
+    assert kube_vip_interface(Manifest("vip", json.dumps({"spec": {"containers": [container]}}))) == interface
