@@ -136,7 +136,7 @@ class HealthGate(Wait):
         version: str  # the version that components must run; "" for any
         lasts_s: float  # how long API servers must respond without interruption
         noted: str  # the id of the step that recorded the baseline; "" without one
-        #: The parameters of a drain: the check passes immediately if that drain has no pods to evict.
+        #: The parameters of a drain: if it has no pods to evict, only `api` is checked.
         drain: dict[str, Any] | None = None
         rollback: bool = False  # the check belongs to a rollback
         serving: tuple[str, ...] = ()  # the nodes that the `pods` check covers; () for the step's node
@@ -165,9 +165,9 @@ class HealthGate(Wait):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
-        if step.params.drain is not None and not self._drains(reader, step):
-            return self.Facts()
-        params = step.params
+        params, wanted = step.params, step.params.checks
+        if params.drain is not None and not self._drains(reader, step):
+            wanted = tuple(name for name in wanted if name == "api")
         scope = Scope(
             step.node,
             params.control_planes,
@@ -177,7 +177,7 @@ class HealthGate(Wait):
             params.custom,
             params.disrupted,
         )
-        chosen = {name: self._conditions[name] for name in step.params.checks}
+        chosen = {name: self._conditions[name] for name in wanted}
         checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
         answers = run_all(checks, lambda name: _problems(checks[name]))
         problems = [*_crashes(reader, step, answers), *(text for found in answers.values() for text in found)]

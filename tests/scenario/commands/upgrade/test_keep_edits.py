@@ -3,9 +3,11 @@
 import itertools
 import json
 import re
+from dataclasses import replace
 
 import pytest
 
+from orchestrator.cluster.facts import queries
 from orchestrator.commands.upgrade.known_flags import ASK_ABOUT_FLAGS
 from orchestrator.commands.upgrade.trial.record import PATH as TRIAL_OPTIONS
 from orchestrator.commands.upgrade.try_data.command import TRY_DATA
@@ -14,6 +16,7 @@ from orchestrator.errors import CommandFailed
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.maintenance.edits.patches import DIRECTORY
 from tests.fakes.rollbacks import NEW_FLAG
+from tests.fakes.services import section
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_edits import SERVER_FLAGS, edit_addon, edit_by_hand, has_edits, kubeadms_addon
 
@@ -263,3 +266,31 @@ def test_etcd_gets_no_flag_that_it_has_as_a_variable(tmp_path, monkeypatch):
 
     assert [len(machine.edits.flags["etcd"]) for machine in site.planes()] == [0, 1, 1]
     assert DIRECTORY in site.machines["cp-1"].edits.directories, "kubeadm fails without it, even if it is empty"
+
+
+def test_outdated_coredns_is_upgraded_without_kube_proxy(site, run):
+    run(f"{APPLY} --keep-edits")
+    site.addons = "1.36.3"
+    site.stored += "proxy: {disabled: true}\n"
+    coredns = kubeadms_addon("coredns", "1.14.2")
+    site.custom[replace(DAEMON_SETS, name="deployments")] = lambda: [coredns]
+
+    done = run(f"{APPLY} --keep-edits")
+
+    assert ("CoreDNS v1.14.2" in done.err, site.addons) == (True, "1.37.2")
+
+
+def test_no_drain_starts_while_the_new_api_server_fails_readyz(site, run):
+    plane = site.machines["cp-1"]
+
+    def readyz():
+        if plane.server == "1.37.2":
+            return section("broken", "readyz", text="[-]informer-sync failed")
+        return section("version", text=json.dumps({"gitVersion": f"v{plane.server}"}, indent=2))
+
+    plane.answers[queries.API] = readyz
+
+    stopped = run(f"{APPLY} --keep-edits", code=30)
+
+    assert "informer-sync" in stopped.err
+    assert [change for change in site.changes if change[0] == "cordon"] == []
