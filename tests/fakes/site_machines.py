@@ -421,7 +421,7 @@ class FakeMachine:
 
     def restart_kubelet(self):
         other = minor_of(self.running) != minor_of(self.packages["kubelet"].version)
-        if other and self.plane:
+        if other and self.plane and "kube-apiserver" not in self.units.binaries:  # it only restarts static pods
             self.site.rules.etcd_stops(self)
             self.gone(STATIC, RESTARTS_AFTER_S, RESTARTS_FOR_S)
         self.start_kubelet()

@@ -280,6 +280,8 @@ def _prepare_services(
         )
     workers = [n for n in survey.nodes if n.name not in found.of(API_SERVER) and n.name in (options.nodes or [n.name])]
     options, why = resolve_strategy(options, survey.nodes, len(workers))
+    if len(servers := found.hosts_of(API_SERVER)) > 1:
+        options = replace(options, api_address=find_address(app.reader, servers, app.session.server))
     upgrade = services.prepare(app, options, survey, found, ready, say)
     findings = worst_first([*upgrade.findings, *options.safeguards.findings_for(upgrade.plan)])
     return PreparedUpgrade(
@@ -293,6 +295,7 @@ def _prepare_services(
         upgrade.behind,
         services=upgrade.services,
         etcd=upgrade.etcd,
+        api_address=options.api_address,
     )
 
 

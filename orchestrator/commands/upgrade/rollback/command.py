@@ -106,7 +106,8 @@ def prepare(
         to, plan = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
         return PreparedRollback(to, plan, (), address)
     if of_services := services.prepare(app, node, None if down else nodes, options, say):
-        return PreparedRollback(*of_services, ())
+        to, plan, address = of_services
+        return PreparedRollback(to, plan, (), address)
     cached = load_cached_cluster(app, node, down, say) if down else None
     return _prepare_node(app, node, cached.nodes if cached else nodes, cached, options, choice, say)
 

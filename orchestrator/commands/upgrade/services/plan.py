@@ -91,11 +91,7 @@ class ServicesMethod(UpgradeMethod):
             members = self.layout.behind(to, ETCD)
             self._stage(members, to)
             for member in members:
-                lane = self._with_hooks(member.host, self._switches([member], to))
-                if self.layout.control_planes:
-                    # systemd also restarts an API server whose unit has `Requires=etcd.service`.
-                    lane.append(self.steps.gate(member.host, "served", "api"))
-                self.build.wave(lane)
+                self.build.wave(self._member_steps(member, to))
 
     def workers_behind(self, to: Version) -> list[str]:
         """Return the hosts without an API server whose kubelet or kube-proxy is older."""
@@ -169,12 +165,25 @@ class ServicesMethod(UpgradeMethod):
             lanes.append([self.build.step(name, StageFiles.Params(programs=programs), STAGE_FILES_S)])
         self.build.wave(*lanes)
 
+    def _member_steps(self, member: PlacedService, to: Version) -> Steps:
+        """Restart an etcd member. systemd also restarts an API server whose unit has `Requires=etcd.service`."""
+        host = member.host
+        if not self.layout.control_planes:
+            return self._with_hooks(host, self._switches([member], to))
+        restart = self._with_hooks(host, [*self.steps.hand_over(host), *self._switches([member], to)])
+        return [*restart, self.steps.gate(host, "served", "api"), *self.steps.take_back(host)]
+
     def _server_steps(self, server: PlacedService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
         lane: Steps = [self.steps.baseline(server.host)]
         if all(placed.service.runs for placed in self.layout.of(API_SERVER)):
             lane.append(self.steps.gate(server.host, "before", "api"))
-        restart = [*self._switches([server], to), self.steps.gate(server.host, "upgraded", "api", lasting=True)]
+        restart = [
+            *self.steps.hand_over(server.host),
+            *self._switches([server], to),
+            self.steps.gate(server.host, "upgraded", "api", lasting=True),
+            *self.steps.take_back(server.host),
+        ]
         return lane + self._with_hooks(server.host, restart)
 
     def _node_steps(self, name: str, to: Version) -> Steps:
@@ -272,6 +281,8 @@ def rollback(
 
     def work(drain: Step[DrainParams] | None) -> Steps:
         lane = [*(back(placed, drain) for placed in of_node), *(back(placed) for placed in others)]
+        if any(placed.component in (ETCD, API_SERVER) for placed in others):
+            lane = [*steps.hand_over(name), *lane, *steps.take_back(name)]
         if is_node:
             version = str(to) if of_node[-1].component == KUBELET else ""
             lane.append(steps.gate(name, "back", "node", "daemons", version=version, rollback=True))

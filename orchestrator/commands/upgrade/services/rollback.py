@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
@@ -20,19 +21,21 @@ from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.situation import select_hosts
 from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, Locked, Refused
+from orchestrator.maintenance.api_address.survey import find_address
 
 if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
     from orchestrator.engine.plan import Plan
     from orchestrator.kube.model import Node
     from orchestrator.kube.versions import Version
+    from orchestrator.maintenance.api_address.facts import ApiAddress
     from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 
 
 def prepare(
     app: Connection, host: str, nodes: Sequence[Node] | None, options: MaintenanceOptions, say: Callable[[str], None]
-) -> tuple[Version, Plan] | None:
-    """Return the version to roll back to, and the plan; None if the host needs a kubeadm rollback instead.
+) -> tuple[Version, Plan, ApiAddress | None] | None:
+    """Return the version to roll back to, the plan, and the API's virtual IP; None for a kubeadm rollback.
 
     `nodes` is None if no API server responds.
     """
@@ -64,7 +67,11 @@ def prepare(
     paths = [path for placed in target.services for path in placed.tools.values()]
     tools = facts.parse_programs(reader.ask(host, facts.PROGRAMS, *paths))
     kept = [path for path, tool in tools.items() if target.to in tool.kept]
-    return target.to, planner.rollback(layout, target.services, target.to, kept, options, api_down=nodes is None)
+    can_move = nodes is not None and len(layout.control_planes) > 1
+    address = find_address(reader, layout.control_planes, app.session.server) if can_move else None
+    options = replace(options, api_address=address)
+    plan = planner.rollback(layout, target.services, target.to, kept, options, api_down=nodes is None)
+    return target.to, plan, address
 
 
 def _find(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:

@@ -5,6 +5,7 @@ import pytest
 from orchestrator.maintenance.api_address.facts import KEEPALIVED
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_address import VIRTUAL_IP, holders, use_virtual_ip
+from tests.scenario.operations.upgrades import use_services
 
 pytestmark = pytest.mark.slow
 
@@ -19,6 +20,18 @@ def run(site, tmp_path, monkeypatch):
     return Simulation(site, tmp_path / "home", monkeypatch)
 
 
+def watch_holders(site):
+    """Return a list that gets each node that holds the address while its API server is down."""
+    stopped = []
+
+    def look():
+        stopped.extend(name for name in holders(site) if not site.machines[name].up("kube-apiserver"))
+        site.after(1.0, look)
+
+    look()
+    return stopped
+
+
 @pytest.mark.parametrize(
     ("lines", "own_api_server"),
     [
@@ -29,15 +42,10 @@ def run(site, tmp_path, monkeypatch):
 )
 def test_no_api_server_stops_while_its_node_holds_the_address(site, run, lines, own_api_server):
     use_virtual_ip(site, KEEPALIVED)
-    stopped_as_holder = []
     for machine in site.planes():
         machine.asks_itself = own_api_server
+    stopped_as_holder = watch_holders(site)
 
-    def look():
-        stopped_as_holder.extend(name for name in holders(site) if not site.machines[name].up("kube-apiserver"))
-        site.after(1.0, look)
-
-    look()
     for line in lines:
         run(f"{line} --yes")
 
@@ -52,3 +60,23 @@ def test_address_that_only_one_node_can_hold_is_announced_as_downtime(site, run)
     plan = run("upgrade plan")
 
     assert f"for clients of {VIRTUAL_IP} while the API server on cp-1 restarts" in " ".join(plan.out.split())
+
+
+def test_services_hand_the_address_over_too(site, run):
+    use_services(run)
+    use_virtual_ip(site, KEEPALIVED)
+    run.start_components_late()
+    stopped_as_holder = watch_holders(site)
+
+    run("upgrade apply --to 1.37 --files files --no-try-data --yes")
+
+    assert stopped_as_holder == []
+    assert site.machines["cp-1"].virtual_ip.released_while_serving == [True]
+    assert all(machine.virtual_ip.runs for machine in site.planes())
+
+
+def test_address_that_only_one_host_with_services_can_hold_is_announced_as_downtime(site, run):
+    use_services(run)
+    use_virtual_ip(site, KEEPALIVED, "cp-1")
+
+    assert VIRTUAL_IP in run("upgrade plan --to 1.37 --files files").out
