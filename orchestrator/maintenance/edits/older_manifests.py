@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits.settings import component_index
+from orchestrator.maintenance.edits.settings import component_container
 
 Pod = dict[str, Any]
 
@@ -31,7 +31,7 @@ _ETCD_BOOTSTRAP_FLAGS = ("--initial-cluster=", "--initial-cluster-state=")
 def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
     """Return a pod as the kubeadm that wrote `old` would have written it, apart from its image."""
     result = copy.deepcopy(dict(pod))
-    container, old_container = _container(result), _container(old)
+    container, old_container = component_container(result), component_container(old)
     if not any(port.get("name") == _PROBE_PORT for port in old_container.get("ports") or ()):
         _use_port_numbers(container)
     _use_old_probe_paths(container, old_container)
@@ -47,16 +47,9 @@ def in_style_of_version(pod: Mapping[str, Any], version: Version) -> Pod:
     """Like `in_style_of`, if only the older Kubernetes version is known."""
     result = copy.deepcopy(dict(pod))
     if version.line < _NAMED_PORTS_SINCE:
-        _use_port_numbers(_container(result))
+        _use_port_numbers(component_container(result))
         result["metadata"]["creationTimestamp"] = None
     return result
-
-
-def _container(pod: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the component's container, which has the pod's name."""
-    name = str((pod.get("metadata") or {}).get("name"))
-    container: dict[str, Any] = pod["spec"]["containers"][component_index(name, pod)]
-    return container
 
 
 def set_list(parent: dict[str, Any], key: str, items: list[Any]) -> None:
@@ -107,7 +100,7 @@ def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
 def _restore_flexvolume(pod: Pod, old: Mapping[str, Any]) -> None:
     for parent, old_parent, key in (
         (pod["spec"], old["spec"], "volumes"),
-        (_container(pod), _container(old), "volumeMounts"),
+        (component_container(pod), component_container(old), "volumeMounts"),
     ):
         present = parent.get(key) or []
         dropped = [each for each in old_parent.get(key) or () if each.get("name") == _FLEXVOLUME]

@@ -114,8 +114,14 @@ def as_manifest(target: str, pod: Document) -> Manifest:
 
 def component_index(target: str, pod: Document) -> int:
     """Return the position of a static pod's own container among its sidecars."""
-    names = [container.get("name") for container in pod["spec"]["containers"]]
-    return names.index(target) if target in names else 0
+    manifest = as_manifest(target, pod)
+    return list(manifest.spec["containers"]).index(manifest.container)
+
+
+def component_container(pod: Document) -> dict[str, Any]:
+    """Return a static pod's own container. Changing it changes the pod."""
+    container: dict[str, Any] = pod["spec"]["containers"][component_index("", pod)]
+    return container
 
 
 def _settings(target: str, document: Document) -> Document:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
 import yaml
 
 from orchestrator.cluster.facts import emulation
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits.older_manifests import Pod, in_style_of, in_style_of_version, set_list
+from orchestrator.maintenance.edits.settings import component_container
 from orchestrator.maintenance.manifests.compare import compare_objects
 from orchestrator.text import without_passwords
 
@@ -37,8 +37,8 @@ def with_current_settings(current: str, copy: str) -> OlderManifest:
     pod, old = _load(current), _load(copy)
     _end_trial(pod)
     pod = in_style_of(pod, old)
-    container = _container(pod)
-    container["image"] = _container(old)["image"]
+    container = component_container(pod)
+    container["image"] = component_container(old)["image"]
     changes = tuple(_describe_changes(old, pod))
     return OlderManifest(emulation.dump_as_kubeadm(pod) if changes else copy, container["image"], _flags(pod), changes)
 
@@ -48,7 +48,7 @@ def without_copy(current: str, version: Version) -> OlderManifest:
     pod = _load(current)
     _end_trial(pod)
     pod = in_style_of_version(pod, version)
-    container = _container(pod)
+    container = component_container(pod)
     container["image"] = f"{container['image'].rpartition(':')[0]}:{version}"
     return OlderManifest(emulation.dump_as_kubeadm(pod), container["image"], _flags(pod), ())
 
@@ -57,33 +57,27 @@ def _load(text: str) -> Pod:
     # Parse errors quote the text, which may contain a password.
     try:
         pod: Pod = yaml.safe_load(text)
-        container = _container(pod)
+        container = component_container(pod)
         words = [container["image"], *container["command"], *container.get("args", ())]
         valid = isinstance(pod.setdefault("metadata", {}), dict) and all(isinstance(word, str) for word in words)
         lists = (container.get(key) or () for key in ("env", "ports", "volumeMounts"))
         valid = valid and all(
             isinstance(each, dict) for items in (*lists, pod["spec"].get("volumes") or ()) for each in items
         )
-    except (yaml.YAMLError, LookupError, TypeError):
+    except (yaml.YAMLError, LookupError, TypeError, ValueError):
         valid = False
     if not valid:
         raise ValueError("it is not a valid pod with a command and an image")
     return pod
 
 
-def _container(pod: Pod) -> dict[str, Any]:
-    """Return the component's container, which comes before any sidecar."""
-    container: dict[str, Any] = pod["spec"]["containers"][0]
-    return container
-
-
 def _flags(pod: Pod) -> tuple[str, ...]:
-    container = _container(pod)
+    container = component_container(pod)
     return (*container["command"][1:], *container.get("args", ()))
 
 
 def _end_trial(pod: Pod) -> None:
-    container = _container(pod)
+    container = component_container(pod)
     container["command"] = [word for word in container["command"] if not word.startswith(f"--{emulation.FLAG}=")]
     set_list(container, "env", [each for each in container.get("env") or () if each.get("name") != emulation.SINCE])
 
@@ -99,6 +93,7 @@ def _describe_changes(old: Pod, new: Pod) -> Iterator[str]:
 
 
 def _without_flags(pod: Pod) -> Pod:
-    container = _container(pod)
+    container = component_container(pod)
     bare = {**container, "command": container["command"][:1], "args": []}
-    return {**pod, "spec": {**pod["spec"], "containers": [bare, *pod["spec"]["containers"][1:]]}}
+    sidecars = [each for each in pod["spec"]["containers"] if each is not container]
+    return {**pod, "spec": {**pod["spec"], "containers": [bare, *sidecars]}}

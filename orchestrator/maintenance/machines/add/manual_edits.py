@@ -13,7 +13,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.edits.patches import patch_files
 from orchestrator.maintenance.edits.queries import read_files
-from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_index, etcd_variable
+from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest, component_container, etcd_variable
 from orchestrator.maintenance.edits.survey import FoundEdits, compare_static_pods, kubeadm_of
 from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, for_new_node
 
@@ -89,7 +89,7 @@ def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
 def _add_cluster_state(pod: Document) -> None:
     """Give etcd the flag that only a joining member has, because patches refer to flags by their position."""
     # Source: kubeadm, `getEtcdCommand`. The flags are sorted by name.
-    command = pod["spec"]["containers"][component_index("etcd", pod)]["command"]
+    command = component_container(pod)["command"]
     names = [word.partition("=")[0] for word in command]
     if "--initial-cluster" in names and "--initial-cluster-state" not in names:
         command.insert(names.index("--initial-cluster") + 1, _EXISTING)

@@ -134,3 +134,14 @@ def test_without_a_copy_the_manifest_gets_the_older_image(version, expected):
 def test_invalid_manifest_is_an_error_that_does_not_quote_it(text):
     with pytest.raises(ValueError, match=r"^it is not a valid pod with a command and an image$"):
         with_current_settings(text, captured("etcd"))
+
+
+def test_sidecar_before_the_component_keeps_its_image():
+    sidecar = {"name": "kms", "image": "kms:v2", "command": ["kms"]}
+    text = captured("kube-apiserver")
+    current = edited(text, lambda pod, _: pod["spec"]["containers"].insert(0, sidecar))
+
+    older = with_current_settings(current, as_of_1_33(text))
+
+    first, server = yaml.safe_load(older.text)["spec"]["containers"]
+    assert (first, server["image"].rpartition(":")[2]) == (sidecar, "v1.33.4")
