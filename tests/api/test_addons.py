@@ -64,6 +64,7 @@ def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
     unedited = compare(host)
     kubectl(host, "patch", "deployment/coredns", "--type=json", "--patch", json.dumps(EDIT))
     found = compare(host).addons
+    edited = queries.read_addons(host, NODE)["coredns"]
     host.install(NEW)
     during_a_trial = compare(host).addons
 
@@ -74,7 +75,7 @@ def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
     assert describe(found.keepable) == describe(during_a_trial.edits) == EDITS
     upgraded = queries.read_addons(host, NODE)["coredns"]
     assert all(edit.holds_in(upgraded) for edit in found.edits)
-    assert upgraded["spec"]["template"] != found.current["coredns"]["spec"]["template"], f"CoreDNS is that of {OLD}"
+    assert upgraded["spec"]["template"] != edited["spec"]["template"], f"CoreDNS is that of {OLD}"
 
 
 def policy():

@@ -50,7 +50,7 @@ def upgraded(host, component):
     """Upgrade all manifests with patches for their edits, and return one component's container."""
     found = host.compare()
     host.install(NEW)
-    host.save(patches.patch_files(found.edits, host.kubeadm()[0].render(found.current, {}), {}))
+    host.save(patches.patch_files(found.edits, host.kubeadm()[0].render(found.planned, {}), {}))
     host.write_manifests(patches.DIRECTORY)
     return host.pod(component)["spec"]["containers"][0]
 

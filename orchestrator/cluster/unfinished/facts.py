@@ -10,6 +10,7 @@ from enum import StrEnum
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, running_trial
+from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
 from orchestrator.cluster.facts.manifest import parse_manifests
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
@@ -19,7 +20,6 @@ from orchestrator.text import names
 
 STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.0)
 
-_MANIFESTS = "/etc/kubernetes/manifests"
 #: All stops share this plan name in the drop-ins that keep units down.
 _STOP_PLAN = "cluster-stop"
 _HOLD = re.compile(r"/orchestrator-hold-([^/\s]+)\.conf$", re.MULTILINE)
@@ -75,7 +75,10 @@ def restoring(run: str) -> Unfinished:
 def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool) -> Unfinished:
     """Return the state in which the kubelet may run a component from a file that kubeadm does not know."""
     if only_manifest:  # moving it away would stop the component
-        text, target = f"{path} is the manifest of {component}, under the wrong name", f"{_MANIFESTS}/{component}.yaml"
+        text, target = (
+            f"{path} is the manifest of {component}, under the wrong name",
+            f"{KUBELET_DIRECTORY}/{component}.yaml",
+        )
     else:
         text, target = f"{path} is a second manifest of {component}, which the kubelet may run", "/etc/kubernetes/"
     move = f"mv {shlex.quote(path)} {target}    # on {node}; {component} may restart"

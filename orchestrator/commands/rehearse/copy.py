@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
 from orchestrator.commands.rehearse import production
 from orchestrator.commands.rehearse.copy_plan import CopyPlan, version_key
 from orchestrator.commands.rehearse.kind import KindCluster
@@ -16,7 +17,6 @@ from orchestrator.errors import GoalNotReached
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.text import elapsed
 
-_MANIFESTS = "/etc/kubernetes/manifests"
 _PAUSE_S = 2.0
 #: How long to wait for the control plane to restart with new flags, and for workloads to start.
 READY_S = 300.0
@@ -64,7 +64,9 @@ class ClusterCopy:
         found = {}
         for name, node in self._plan.nodes.items():
             if node.control_plane:
-                version = production.manifest_version(self._cluster.read(name, f"{_MANIFESTS}/kube-apiserver.yaml"))
+                version = production.manifest_version(
+                    self._cluster.read(name, f"{KUBELET_DIRECTORY}/kube-apiserver.yaml")
+                )
                 if version and version != node.version:
                     found[name] = version
         return found
@@ -86,7 +88,7 @@ class ClusterCopy:
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
         for name, node in self._plan.nodes.items():
             for component, flags in node.flags.items():
-                path = f"{_MANIFESTS}/{component}.yaml"
+                path = f"{KUBELET_DIRECTORY}/{component}.yaml"
                 manifest = self._cluster.read(name, path)
                 new = production.with_flags(manifest, flags)
                 if new != manifest:

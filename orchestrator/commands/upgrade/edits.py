@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_configuration
@@ -15,6 +15,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError
 from orchestrator.kube.versions import UpgradePath
 from orchestrator.maintenance.edits import queries, survey
+from orchestrator.maintenance.edits.patches import PatchFiles
 from orchestrator.maintenance.edits.settings import as_manifest
 from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.edits.survey import FoundEdits
@@ -25,6 +26,15 @@ _SKIPS_DISABLED_SINCE = (1, 32)
 _IMAGE_REPOSITORY = "registry.k8s.io"
 
 
+@dataclass(frozen=True, slots=True)
+class _ComparedNode:
+    """The edits of a node. A control plane node also has what the comparison of the addons needs."""
+
+    found: FoundEdits
+    kubeadm: queries.Kubeadm | None = None
+    patches: PatchFiles = field(default_factory=dict)
+
+
 def read_edits(
     reader: ClusterReader, hosts: Sequence[HostFacts], configuration: str, path: UpgradePath, patches: str
 ) -> ClusterEdits:
@@ -32,49 +42,49 @@ def read_edits(
     kubelet = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
     nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet or "", patches))
-    found = ClusterEdits(nodes, kubelets_compared=kubelet is not None)
-    comparable = [host for host in hosts if host.control_plane and not nodes[host.node].problem]
-    if not comparable:
+    found = ClusterEdits({name: node.found for name, node in nodes.items()}, kubelets_compared=kubelet is not None)
+    usable = [node.kubeadm for node in nodes.values() if node.kubeadm and not node.found.problem]
+    if not usable:
         return found
-    host = min(comparable, key=lambda each: each.kubeadm or ())  # the one that is closest to the addons' version
+    kubeadm = min(usable, key=lambda each: by_name[each.node].kubeadm or ())  # the closest to the addons' version
+    host, own = by_name[kubeadm.node], nodes[kubeadm.node].patches
     skips_disabled = all(hop.to.line >= _SKIPS_DISABLED_SINCE for hop in path)
     try:
-        return _with_addons(found, reader, host, configuration, patches, skips_disabled=skips_disabled)
+        return _with_addons(found, kubeadm, host, configuration, own, skips_disabled=skips_disabled)
     except (FactUnreadable, HostError) as err:
         return replace(found, addons=FoundEdits(problem=str(err)))
 
 
-def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> FoundEdits:
+def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> _ComparedNode:
     try:
         files = queries.read_files(reader, host.node, patches)
         found = survey.compare_kubelet(files, kubelet)
         if not host.control_plane:
-            return found
+            return _ComparedNode(found)
         if host.kubeadm is None or (host.server and host.kubeadm.line < host.server.line):
             problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.server}"
-            return found | FoundEdits(problem=problem, remedy=f"install kubeadm {host.server} on {host.node}")
+            remedy = f"install kubeadm {host.server} on {host.node}"
+            return _ComparedNode(found | FoundEdits(problem=problem, remedy=remedy))
         kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
-        return survey.compare_static_pods(kubeadm, files) | found
+        return _ComparedNode(survey.compare_static_pods(kubeadm, files) | found, kubeadm, files.patches)
     except (FactUnreadable, HostError) as err:
-        return FoundEdits(problem=str(err), remedy=err.remedy)
+        return _ComparedNode(FoundEdits(problem=str(err), remedy=err.remedy))
 
 
 def _with_addons(
     found: ClusterEdits,
-    reader: ClusterReader,
+    kubeadm: queries.Kubeadm,
     host: HostFacts,
     configuration: str,
-    patches: str,
+    patches: PatchFiles,
     *,
     skips_disabled: bool,
 ) -> ClusterEdits:
-    read = queries.read_addons(reader, host.node)
+    read = queries.read_addons(kubeadm.reader, host.node)
     disabled = {name for name, section in ADDON_SECTIONS.items() if disables(configuration, section)}
     # Somebody else has installed a disabled addon, as Kubespray does with CoreDNS.
     current = {name: addon for name, addon in read.items() if addon and not (name in disabled and skips_disabled)}
-    files = queries.read_files(reader, host.node, patches)
-    kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
-    comparison, rejected = survey.compare_addons(kubeadm, current, files.patches)
+    comparison, rejected = survey.compare_addons(kubeadm, current, patches)
     if unread := sorted(ADDON_SECTIONS.keys() - read.keys()):
         comparison = replace(comparison, problem=f"kubectl on {host.node} cannot read {' and '.join(unread)}")
     return replace(
@@ -82,7 +92,7 @@ def _with_addons(
         addons=comparison,
         absent_addons=tuple(name for name, addon in read.items() if addon is None and name not in disabled),
         rejected_addons=rejected,
-        rejected_job=_try_health_check_job(reader, host, configuration),
+        rejected_job=_try_health_check_job(kubeadm.reader, host, configuration),
     )
 
 

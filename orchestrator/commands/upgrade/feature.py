@@ -9,7 +9,9 @@ FEATURE = Feature(
         Command("upgrade plan", "Run the preflight checks and show the plan", "commands.upgrade.cli:plan"),
         Command("upgrade apply", "Upgrade the control plane, then the workers", "commands.upgrade.cli:apply"),
         Command("upgrade finish", "End a trial and complete the upgrade", "commands.upgrade.cli:finish"),
-        Command("upgrade rollback", "Roll back a trial or a control plane node", "commands.upgrade.cli:rollback"),
+        Command(
+            "upgrade rollback", "Roll back a trial or a control plane node", "commands.upgrade.rollback.cli:rollback"
+        ),
     ),
     permissions={
         "upgrade": (

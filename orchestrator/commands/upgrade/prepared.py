@@ -1,4 +1,4 @@
-"""An upgrade that is planned and checked, and has not started."""
+"""An upgrade or a rollback that is planned and checked, and has not started."""
 
 from __future__ import annotations
 
@@ -74,3 +74,14 @@ class PreparedUpgrade:
     def blocked_by_trial(self) -> bool:
         """Whether a trial has to end before this upgrade can start."""
         return self.trial is not None and not self.phase
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedRollback:
+    """The plan of a rollback."""
+
+    to: Version
+    plan: Plan
+    losses: tuple[str, ...]  # descriptions of the data that the rollback loses
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
+    data_dir: str = ""  # etcd's data directory, if its contents are replaced

@@ -14,6 +14,7 @@ from orchestrator.commands.upgrade.preflight.all_checks import HIDING
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.kube.versions import minor
+from orchestrator.maintenance.api_address.output import interrupting_holders
 from orchestrator.maintenance.api_address.steps import HandOverAddress
 from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.maintenance.eviction.params import AT_RISK
@@ -33,8 +34,7 @@ from orchestrator.output.text import count, wrapped
 from orchestrator.text import names
 
 if TYPE_CHECKING:
-    from orchestrator.commands.upgrade.prepared import PreparedUpgrade
-    from orchestrator.commands.upgrade.rollback.command import PreparedRollback
+    from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
     from orchestrator.engine.plan import Lane, Plan
     from orchestrator.maintenance.api_address.facts import ApiAddress
     from orchestrator.maintenance.rolling.durations import Durations
@@ -237,8 +237,7 @@ def _api_downtime(upgrade: PreparedUpgrade) -> str:
 def _address_outages(address: ApiAddress | None, plan: Plan) -> list[str]:
     """Describe the downtime of an address on the control plane nodes that cannot be handed over."""
     restarted = {step.node for step in plan.steps() if restarts_api(step)}
-    holders = [node for node in address.holders if node in restarted] if address else []
-    if address and holders and (len(address.holders) > 1 or not address.can_hand_over(holders[0])):
+    if address and (holders := interrupting_holders(address, restarted)):
         return [f"for clients of {address.address} while the API server on {names(holders, _MAX_NAMES)} restarts"]
     return []
 

@@ -8,19 +8,25 @@ from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.text import names
 
 
+def interrupting_holders(address: ApiAddress, stopping: Collection[str]) -> list[str]:
+    """Return those of these nodes that still have the address when their API server stops."""
+    is_shared = len(address.holders) > 1
+    return [node for node in address.holders if node in stopping and (is_shared or not address.can_hand_over(node))]
+
+
 def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: bool = False) -> list[str]:
     """Return what happens to the address while the API servers of these nodes stop; nothing if it is not affected."""
     if address is None:
         return []
     holders = [node for node in address.holders if node in stopping]
     lines = []
-    if len(address.holders) > 1 and holders:
-        lines.append(f"API downtime: requests to {address.address} may fail until routers stop using a node.")
-    elif holders and address.can_hand_over(holders[0]):
+    if holders and not interrupting_holders(address, stopping):
         lines.append(
             f"The API's address {address.address} moves away from {holders[0]} first "
             f"({address.managers[holders[0]]}); its clients reconnect within seconds."
         )
+    elif holders and len(address.holders) > 1:
+        lines.append(f"API downtime: requests to {address.address} may fail until routers stop using a node.")
     elif holders and address.successors(holders[0]):
         lines.append(f"API downtime: until {address.address} moves away from {holders[0]}, which cannot hand it over.")
     elif holders:

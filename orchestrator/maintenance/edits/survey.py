@@ -22,8 +22,7 @@ class FoundEdits:
 
     edits: tuple[Edit, ...] = ()  # all that kubeadm would overwrite
     unkeepable: tuple[Edit, ...] = ()  # those among them that no patch can repeat
-    current: Mapping[str, Document] = field(default_factory=dict)  # by target
-    planned: Mapping[str, Document] = field(default_factory=dict)  # what kubeadm would write
+    planned: Mapping[str, Document] = field(default_factory=dict)  # what kubeadm would write, by target
     with_edits: Mapping[str, Document] = field(default_factory=dict)  # what it would write with patches for the edits
     problem: str = ""  # why the comparison is incomplete
     remedy: str = ""
@@ -38,7 +37,6 @@ class FoundEdits:
         return FoundEdits(
             (*self.edits, *other.edits),
             (*self.unkeepable, *other.unkeepable),
-            {**self.current, **other.current},
             {**self.planned, **other.planned},
             {**self.with_edits, **other.with_edits},
             self.problem or other.problem,
@@ -64,7 +62,7 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
         for target, pod in current.items()
         for edit in find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
     ]
-    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), current=current, planned=planned), files.patches)
+    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), files.patches)
 
 
 def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
@@ -79,7 +77,7 @@ def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
         return FoundEdits(problem=str(err))
     edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))
     with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, {}, {}))
-    return FoundEdits(edits, (), {KUBELET: files.kubelet}, {KUBELET: planned}, {KUBELET: with_edits})
+    return FoundEdits(edits, (), {KUBELET: planned}, {KUBELET: with_edits})
 
 
 def compare_addons(
@@ -100,7 +98,7 @@ def compare_addons(
         # The addon of another version also differs wherever kubeadm has changed, which shows in the field's manager.
         is_same_version = not any(edit.name == "image" for edit in found)
         edits += [edit for edit in found if is_same_version or _is_set_by_hand(edit, addon)]
-    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), current=current, planned=planned), own), rejected
+    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), own), rejected
 
 
 def lost_despite(kubeadm: Kubeadm, edits: Sequence[Edit], files: PatchFiles) -> tuple[dict[str, Document], list[Edit]]:

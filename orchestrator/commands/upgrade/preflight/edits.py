@@ -8,7 +8,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.preflight.settings import KUBEADM_MAP
 from orchestrator.maintenance.edits.settings import (
     ADDONS,
     KUBE_PROXY,
@@ -23,11 +25,10 @@ from orchestrator.output.text import count
 
 KEEP_EDITS = "--keep-edits"
 KEEP_HINT = f"to keep them, add {KEEP_EDITS}"
-_KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
-_API_SERVER, _ENCRYPTION = "kube-apiserver", "encryption-provider-config"
+_ENCRYPTION = "encryption-provider-config"
 #: Component -> the flags that say where its data is stored, or how. Source: their `--help`.
 _DATA_FLAGS = {
-    _API_SERVER: (_ENCRYPTION, "etcd-prefix", "etcd-servers-overrides", "storage-backend"),
+    API_SERVER: (_ENCRYPTION, "etcd-prefix", "etcd-servers-overrides", "storage-backend"),
     "etcd": ("wal-dir",),
 }
 
@@ -75,7 +76,7 @@ def _lost(where: str, edits: Sequence[Edit], remedy: str, remark: str = "") -> I
 def _unkeepable_hint(edits: Sequence[Edit]) -> str:
     hints = []
     if any(edit.name == "image" for edit in edits):
-        hints.append(f"to use other images, set imageRepository or imageTag:\n{_KUBEADM_MAP}")
+        hints.append(f"to use other images, set imageRepository or imageTag:\n{KUBEADM_MAP}")
     if any(edit.target == KUBE_PROXY for edit in edits):
         hints.append("kubeadm before 1.37 cannot patch kube-proxy: repeat your edits after the upgrade")
     return "\n".join(hints) or "check their spelling, or repeat them after the upgrade"
@@ -104,7 +105,7 @@ def data_settings(situation: Situation) -> Iterator[Finding]:
         for component in (name for name in _DATA_FLAGS if name in host.manifests):
             if lost := list(_lost_data_settings(situation, host, component)):
                 text = f"{component} needs these settings to read the stored data, but would lose them"
-                remedy = KEEP_HINT if can_keep else f"give kubeadm's configuration the same values:\n{_KUBEADM_MAP}"
+                remedy = KEEP_HINT if can_keep else f"give kubeadm's configuration the same values:\n{KUBEADM_MAP}"
                 yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(lost))
 
 

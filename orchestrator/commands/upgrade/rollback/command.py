@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from orchestrator import suggest
 from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
@@ -14,6 +14,7 @@ from orchestrator.cluster.facts.host import HostFacts, parse_api
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.upgrade.prepared import PreparedRollback
 from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
     MISSING_KUBECTL,
@@ -35,11 +36,9 @@ from orchestrator.commands.upgrade.rollback.settings import (
 )
 from orchestrator.commands.upgrade.services import rollback as services
 from orchestrator.engine import runs
-from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.components.static_pods import find_other_data
@@ -57,17 +56,6 @@ from orchestrator.transport.locate import network_address, provider_of
 ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
-
-
-@dataclass(frozen=True, slots=True)
-class PreparedRollback:
-    """The plan of a rollback."""
-
-    to: Version
-    plan: Plan
-    losses: tuple[str, ...]  # descriptions of the data that the rollback loses
-    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
-    data_dir: str = ""  # etcd's data directory, if its contents are replaced
 
 
 def prepare(

@@ -12,8 +12,9 @@ from orchestrator.cli import declare
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.machine_flags import MachineFlags
 from orchestrator.cli.main import main
+from orchestrator.cli.upgrade_flags import UpgradeFlags
 from orchestrator.cluster.connection import ConnectionSettings
-from orchestrator.commands.upgrade.cli import UpgradeFlags, read_options
+from orchestrator.commands.upgrade.arguments import read_options
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine import runs

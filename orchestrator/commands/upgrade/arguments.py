@@ -1,0 +1,126 @@
+"""Turn the arguments of an upgrade into its options."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Sequence
+from dataclasses import replace
+
+from orchestrator import suggest
+from orchestrator.accepting import accepted_subjects
+from orchestrator.cli import command_line
+from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.hook_flags import read_hooks
+from orchestrator.cli.machine_flags import MachineFlags, read_machines
+from orchestrator.cli.node_selection import NodeSelection
+from orchestrator.cli.roll_settings import roll_settings
+from orchestrator.cli.upgrade_flags import UpgradeFlags
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check, workers_mode
+from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
+from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
+from orchestrator.engine import runs
+from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.rolling.machines import check as check_machines
+from orchestrator.maintenance.system.facts import select
+from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
+from orchestrator.operations import App
+
+#: kubeadm needs at least a minute on a control plane node, so a shorter limit must be a typo.
+SHORTEST_KUBEADM_S = 60.0
+
+
+def typed_arguments() -> Sequence[command_line.Argument]:
+    """Return the arguments that the user typed, without those from the settings."""
+    line = command_line.process.line
+    return line.typed.arguments if line and line.typed else ()
+
+
+def upgrade_options(
+    app: App, flags: UpgradeFlags, selection: NodeSelection, machines: MachineFlags, drains: DrainFlags, *, trial: bool
+) -> UpgradeOptions:
+    """Return the options of `upgrade plan` and `upgrade apply`."""
+    options = read_options(app, flags, machines, drains)
+    if not trial:
+        return select_nodes(app, options, selection)
+    only_for_finish = {
+        "--nodes": options.nodes,
+        "a node name": selection.nodes,
+        "--selector": selection.selector,
+        "--skip-node": selection.skip_nodes,
+        "--os-packages" if flags.os_packages else "--reboot": options.hosts,
+        f"--strategy {flags.strategy}": flags.strategy != "rolling",
+        f"--pause-after {flags.pause_after}": flags.pause_after not in ("", "first-control-plane"),
+    }
+    if flag := next((name for name, given in only_for_finish.items() if given), ""):
+        raise BadUsage(
+            f"{flag} cannot be used with --trial, which upgrades only the control plane",
+            remedy=f"leave it out now, and pass it to `{suggest.orchestrator('upgrade finish')}` later",
+        )
+    return replace(options, trial=TrialPhase.BEGIN)
+
+
+def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) -> UpgradeOptions:
+    """Add the node selection. Names are checked later, because they may be hosts that are not nodes."""
+    if not all(_node_names([text]) for text in selection.nodes or ()):
+        # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
+        raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
+    named = _node_names([*(selection.nodes or ()), *options.nodes])
+    replace(selection, nodes=list(named)).check(required=False)
+    nodes = selection.resolve(app) if selection.selector else named
+    return replace(options, nodes=nodes, skipped=_node_names(selection.skip_nodes or []))
+
+
+def _node_names(values: list[str]) -> tuple[str, ...]:
+    names = (name.strip().removeprefix("node/") for value in values for name in value.split(","))
+    return tuple(dict.fromkeys(name for name in names if name))
+
+
+def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:
+    """Validate the flags and convert them to options, without contacting the cluster."""
+    accept = accepted_checks(flags.accept)
+    if "" in accepted_subjects(flags.accept, AT_RISK):
+        accept += (AT_RISK,)
+    if "all" in (name.lower() for name in accept):
+        text = 'invalid --accept "all": each check must be accepted by name'
+        raise BadUsage(text, remedy=f"to list the failed checks: {suggest.orchestrator('upgrade plan')}")
+    check(flags.strategy, flags.pause_after)
+    machines = read_machines(machine_flags, flags.hook_timeout)
+    check_machines(machines, flags.strategy)
+    kubeadm_timeout_s = duration(flags.kubeadm_timeout, "--kubeadm-timeout")
+    if kubeadm_timeout_s < SHORTEST_KUBEADM_S:
+        text = f'--kubeadm-timeout "{flags.kubeadm_timeout}" is too short: kubeadm needs several minutes'
+        raise BadUsage(text, remedy="use 5m or more, or the default of 30m")
+    return UpgradeOptions(
+        name=runs.plan_name("upgrade", app.clock.wall()),
+        owner=app.owner,
+        to=flags.to,
+        files=tuple(flags.files or ()),
+        nodes=_node_names([flags.node_list]),
+        accept=accept,
+        trusted_keys=tuple(map(parse_fingerprint, flags.trust_key or ())),
+        strategy=flags.strategy,
+        workers=workers_mode(flags.workers),
+        max_unavailable=flags.max_unavailable,
+        flags=drain_params(drains),
+        drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,
+        pause_after=flags.pause_after,
+        patches=posixpath.normpath(flags.patches) if flags.patches else "",
+        keep_edits=flags.keep_edits,
+        typed=frozenset(argument.option for argument in typed_arguments()),
+        kubeadm_timeout_s=kubeadm_timeout_s,
+        renews=flags.certificate_renewal,
+        close_connections=flags.close_connections,
+        hosts=_hosts(flags),
+        hooks=read_hooks(flags),
+        settings=roll_settings(),
+        machines=machines,
+    )
+
+
+def _hosts(flags: UpgradeFlags) -> HostOptions | None:
+    if not flags.os_packages and flags.reboot in (None, RebootPolicy.NEVER):
+        return None
+    selection = select(flags.os_packages) if flags.os_packages else None
+    return HostOptions(selection=selection, policy=flags.reboot or RebootPolicy.IF_REQUIRED)

@@ -1,0 +1,88 @@
+"""`upgrade rollback`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from orchestrator.accepting import accepted_names
+from orchestrator.cli import perform
+from orchestrator.cli.context import application
+from orchestrator.cli.declare import command
+from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.hook_flags import HookFlags, read_hooks
+from orchestrator.cli.options import Accept, Common, complete_nodes
+from orchestrator.cli.output import say
+from orchestrator.cli.upgrade_flags import Detour
+from orchestrator.cluster.connection import DryRun
+from orchestrator.commands.upgrade import result, summary
+from orchestrator.commands.upgrade.arguments import typed_arguments
+from orchestrator.commands.upgrade.rollback import command as rollbacks
+from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
+from orchestrator.kube.durations import duration
+from orchestrator.maintenance.eviction.params import AT_RISK
+
+
+@command(
+    "orchestrator upgrade rollback",
+    "orchestrator upgrade rollback cp-1 --dry-run",
+    "orchestrator upgrade rollback cp-1 --old-settings",
+    ssh=True,
+    changes=True,
+)
+def rollback(
+    node: Annotated[
+        str,
+        typer.Argument(
+            metavar="NODE",
+            help="A control plane node, or a host with systemd services. Omit it to roll back a whole trial.",
+            autocompletion=complete_nodes,
+            show_default=False,
+        ),
+    ] = "",
+    *,
+    keep_settings: Annotated[
+        bool | None,
+        typer.Option(
+            "--keep-settings/--old-settings",
+            help="Keep the static pods' current flags and volumes, or restore those from before the upgrade.",
+            show_default="keep; you must choose if the API server is down",
+        ),
+    ] = None,
+    accept: Accept = None,
+    drains: DrainFlags,
+    hooks: HookFlags,
+    detour: Detour = True,
+    common: Common,
+) -> None:
+    """Roll back a trial, or one control plane node, to the previous version.
+
+    Only the version changes. Flags and volumes that you have changed since the upgrade are listed and kept.
+
+    Rolling back a trial restores the old static pods. No node is drained, and no data is lost.
+
+    Otherwise, this restores the node's kubelet, static pods and kubeadm. With a single etcd member, the older etcd may
+    need its old data, so later changes are lost; you are asked first. If the only API server is down, run this on the
+    machine that started the upgrade.
+    """
+    accepted = accepted_names(accept, rollbacks.ACCEPTABLE, limited=(AT_RISK,))
+    choice = SettingsChoice(keep_settings, accepted, node)
+    app = application(common)
+    timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
+    prepared = rollbacks.prepare(
+        app,
+        node,
+        flags=drain_params(drains),
+        drain_timeout_s=timeout_s,
+        detour=detour if any(argument.option == "--detour" for argument in typed_arguments()) else None,
+        hooks=read_hooks(hooks),
+        choice=choice,
+        say=say,
+    )
+    overview = f"\n{summary.rollback_confirmation(prepared, app.cluster_label, accepted)}\n"
+    if app.settings.dry_run is not DryRun.NONE:
+        say(overview)
+    outcome = perform.run_plan(app, prepared.plan, summary=overview)
+    text = result.last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
+    perform.finish(app, outcome, common.output, "rolled back", table=text)
