@@ -15,6 +15,7 @@ SIDECAR = {"name": "kms", "image": "example.org/kms:1", "env": [{"name": "TOKEN"
 @pytest.fixture
 def host(tmp_path):
     made = KubeadmHost(tmp_path)
+    made.program("kubectl", "exit 1")  # it only parses files
     made.write_manifests()
     return made
 

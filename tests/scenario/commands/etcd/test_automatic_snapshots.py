@@ -64,6 +64,13 @@ def test_restore_is_compared_and_undone_without_the_key(cluster):
     assert runs.last(releases=False).id.partition("-")[0] != "undo"
 
 
+def test_run_of_a_cleanup_is_named_after_its_command(cluster):
+    back_up(cluster)
+    cluster.run("etcd restore last --yes")
+
+    assert json.loads(cluster.run("etcd cleanup last --yes -o json").out)["run"].startswith("cleanup-")
+
+
 def test_invalid_recipient_is_refused_before_any_change(cluster):
     cluster.use_settings("backup:\n  recipients: ['@/no/such/recipients']\n")
 

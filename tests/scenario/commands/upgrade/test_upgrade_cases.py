@@ -17,11 +17,12 @@ from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
 from orchestrator.kube.versions import WorkerOrder
 from orchestrator.maintenance.edits.queries import RENDER
-from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
+from orchestrator.maintenance.etcd.queries import ETCD_HOST, RESTORE_TOOL
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
 from tests.fakes import apt_scripts, steps
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.mentions import Mentions
+from tests.fakes.services import section
 from tests.fakes.site import FakeSite, FakeSiteView
 from tests.fakes.site_answers import without_restore_tool
 from tests.fakes.site_machines import FakeErrand
@@ -527,6 +528,16 @@ def test_rollback_of_a_single_etcd_member_reports_the_data_loss(site):
     assert "/var/lib/etcd on cp-1" in rollback_confirmation(found, "prod", ())
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
     assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
+
+
+def test_rollback_refuses_a_data_directory_with_other_contents(site):
+    upgraded(site, "cp-1")
+    answer = section("entries", text="ca.key") + site.reader().ask("cp-1", ETCD_HOST).replace("\n member\n", "\n")
+    site.machines["cp-1"].answers[ETCD_HOST] = lambda: answer
+    site.pass_time(60)
+
+    with pytest.raises(Refused, match=r"ca\.key"):
+        back(site)
 
 
 def test_rollback_uses_the_data_from_the_first_of_two_kubeadm_runs(site):
