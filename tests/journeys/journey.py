@@ -82,6 +82,7 @@ class Journey:
         ]
         dns_server = real.read("-n", "kube-system", "service/kube-dns")["spec"]["clusterIP"]
         self.state = State(self.name, applications, dns_server)
+        outcome.wait_for_services(self)
         self._save()
 
     def resume(self):

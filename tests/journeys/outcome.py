@@ -77,6 +77,11 @@ def check_outcome(journey, observed):
     return problems
 
 
+def wait_for_services(journey):
+    """Wait until every node's kube-proxy knows the applications that were just deployed."""
+    until("the Services to answer on all nodes", lambda: not list(_services_and_dns(journey, None)))
+
+
 def fingerprint(journey):
     """Return what a refusal must not change, as a set of lines."""
     lines = {
