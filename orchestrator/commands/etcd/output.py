@@ -48,7 +48,7 @@ def _troubles(etcd: Etcd) -> list[str]:
     strays = stray_nodes(etcd)
     all_named = bool(strays) and all(etcd.node_of(member) for member in etcd.facts.strays)
     others = [trouble for trouble in etcd.troubles if not (all_named and trouble.endswith(STRAY))]
-    return [*map(describe_stray, strays), *others]
+    return [*(describe_stray(etcd, node) for node in strays), *others]
 
 
 def _unreached(etcd: Etcd) -> list[str]:
@@ -65,6 +65,10 @@ def _verdict(etcd: Etcd) -> str:
     """Summarize the members' health. If no member responds, say where etcd is installed."""
     if members := etcd.facts.members:
         healthy = [m for m in members if m.id in etcd.facts.answered and not etcd.facts.health_of(m)]
+        # A member that was started with --force-new-cluster keeps the cluster's ID, and is healthy on its own.
+        leaders = [m.label for m in healthy if etcd.facts.answered[m.id].leader == m.id]
+        if len(leaders) > 1:
+            return f"split brain: {' and '.join(leaders)} each act as the leader"
         return f"{len(healthy)} of {count(len(members), 'member')} healthy"
     if etcd.unreached and not etcd.hosts:
         return "no host could be reached"

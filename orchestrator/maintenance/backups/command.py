@@ -179,7 +179,7 @@ def _check_no_other_run(app: Connection, *, api_answers: bool) -> None:
 
 def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
     for name in etcds.stray_nodes(etcd):
-        yield f"warning: {etcds.describe_stray(name)}"
+        yield f"warning: {etcds.describe_stray(etcd, name)}"
     for alarm in etcd.facts.alarms:
         yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
     if troubles := [trouble for trouble in etcd.troubles if not serves(trouble)]:  # the others repeat an alarm

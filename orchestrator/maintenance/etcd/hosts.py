@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, running_trial
 from orchestrator.cluster.facts.host import Disk
+from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import Refused
@@ -31,7 +32,6 @@ _OWN = re.compile(r"\sinet6? ([0-9a-f.:]+)")
 #: The hint for a control plane node whose address no longer matches its manifests.
 OLD_ADDRESS = "give the machine its old address back: the data is intact, and a restore would not help"
 _ISSUE_AGAIN = "issue new certificates with etcd's CA, then restart the members one at a time"
-_MANIFESTS = "/etc/kubernetes/manifests"
 _LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
 
 
@@ -340,8 +340,8 @@ def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
     """Return the manifests that were moved away by hand. Refuse if one is ambiguous, or needed and not found."""
     for component, candidates in host.absent.items():
         paths = [manifest.path for manifest in candidates]
-        problem = f"{host.node}: {component}.yaml is missing from {_MANIFESTS}"
-        target = f"{_MANIFESTS}/{component}.yaml"
+        problem = f"{host.node}: {component}.yaml is missing from {KUBELET_DIRECTORY}"
+        target = f"{KUBELET_DIRECTORY}/{component}.yaml"
         if not paths and component in ("kube-apiserver", "etcd"):
             raise Refused(
                 f"{problem}, and the restore needs it to start {component} again",

@@ -15,6 +15,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatu
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
 FORCED = "force-new-cluster"
 _STATE = "existing"
+_STATE_VARIABLE = "ETCD_INITIAL_CLUSTER_STATE"
 
 
 def members_of_node(members: Iterable[Member], name: str, peers: Iterable[str]) -> tuple[Member, ...]:
@@ -119,6 +120,8 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
 
     if has_wanted_flags(manifest):
         return manifest
+    if _STATE_VARIABLE in Manifest("etcd", manifest).variables:
+        return _rewritten(manifest, wanted)
     # Editing the lines keeps the operator's comments, but only works with one flag on each line.
     edited = _with_edited_lines(manifest, cluster)
     return edited if has_wanted_flags(edited) else _rewritten(manifest, wanted)
@@ -153,4 +156,6 @@ def _rewritten(manifest: str, flags: Mapping[str, str]) -> str:
             next(words, None)  # its value
     key = "command" if parsed.container.get("command") else "args"
     container[key] = [*kept, *(f"--{name}={value}" for name, value in flags.items())]
+    if _STATE_VARIABLE in parsed.variables:
+        container["env"] = [each for each in container["env"] if each["name"] != _STATE_VARIABLE]
     return dump_as_kubeadm(pod)

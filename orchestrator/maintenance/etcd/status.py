@@ -17,7 +17,7 @@ from orchestrator.kube import rancher
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost, parse_hash, parse_host
-from orchestrator.maintenance.etcd.members import STRAY, MemberHash, is_stray, main_cluster
+from orchestrator.maintenance.etcd.members import STRAY, MemberHash, is_stray, main_cluster, quorum
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
 from orchestrator.transport.locate import destination_of
@@ -123,11 +123,14 @@ def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
     return tuple(name for name, host in etcd.hosts.items() if name in listed or (host.stacked and host.health == STRAY))
 
 
-def describe_stray(node: str) -> str:
+def describe_stray(etcd: Etcd, node: str) -> str:
     """Say what it means that a node serves a different etcd cluster, and how to repair it."""
+    repair = f"To repair it: {suggest.orchestrator('etcd replace-member', node)}"
+    if len(etcd.facts.answered) < quorum(sum(not member.learner for member in etcd.facts.members)):
+        repair = f"Too few members are left to replace it; see: {suggest.orchestrator('help disaster-recovery')}"
     return (
         f"{node} serves a different etcd cluster, probably because it lost its data; writes that go there will be "
-        f"lost. To repair it: {suggest.orchestrator('etcd replace-member', node)}"
+        f"lost. {repair}"
     )
 
 

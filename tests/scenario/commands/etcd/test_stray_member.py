@@ -10,6 +10,7 @@ from orchestrator.commands.status.control_plane import with_strays
 from orchestrator.engine import runs
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.etcd.members import STRAY
+from orchestrator.maintenance.etcd.queries import ETCD
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
 from tests.fakes import statuses
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -169,3 +170,23 @@ def test_replacement_times_out_until_the_pods_are_back(cluster):
     cluster.run("resume", run, code=30)
     del cluster.site.pods[pod.key]
     cluster.run("resume", run)
+
+
+def test_replacement_is_not_suggested_without_a_quorum(cluster):
+    cluster.run("etcd status")  # saves the hosts
+    for node in ("cp-1", "cp-3"):
+        cluster.site.machines[node].etcd.lose_disk()
+
+    troubles = " ".join(json.loads(cluster.run("etcd status -o json").out)["troubles"])
+
+    assert "help disaster-recovery" in troubles
+    assert "replace-member" not in troubles
+
+
+def test_members_with_two_leaders_are_not_called_healthy(cluster):
+    first, leader = (cluster.site.machines[node] for node in ("cp-1", "cp-2"))
+    answer = cluster.site.reader().ask("cp-1", ETCD)
+    forced = answer.replace(f'"leader": {leader.etcd.member_id}', f'"leader": {first.etcd.member_id}', 1)
+    first.answers[ETCD] = lambda: forced
+
+    assert "split brain: cp-1 and cp-2" in cluster.run("etcd status").out

@@ -294,3 +294,12 @@ def test_main_cluster_has_the_most_members_or_else_the_most_writes(statuses, mai
 @pytest.mark.parametrize(("own", "cluster", "stray"), [(7, 8, True), (8, 8, False), (0, 8, False), (7, 0, False)])
 def test_unknown_cluster_id_is_not_a_different_one(own, cluster, stray):
     assert is_stray(status_of(own, 1), cluster) is stray
+
+
+def test_joining_member_does_not_get_its_state_as_both_a_flag_and_a_variable():
+    variables = "[{name: ETCD_INITIAL_CLUSTER_STATE, value: new}, {name: GOGC, value: '50'}]"
+    text = f"spec:\n  containers:\n  - env: {variables}\n    command:\n    - etcd\n    - --initial-cluster=a=b\n"
+
+    joining = Manifest("etcd", manifest_for_join(text, "a=b,c=d"))
+
+    assert (joining.flag("initial-cluster-state"), joining.variables) == ("existing", {"GOGC": "50"})
