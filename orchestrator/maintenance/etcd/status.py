@@ -125,9 +125,16 @@ def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
 
 def describe_stray(etcd: Etcd, node: str) -> str:
     """Say what it means that a node serves a different etcd cluster, and how to repair it."""
+    guide = suggest.orchestrator("help disaster-recovery")
+    own = etcd.hosts[node].status
+    if own and etcd.facts.statuses and own.revision > max(status.revision for status in etcd.facts.statuses):
+        return (
+            f"{node} serves a different etcd cluster with more writes, so the other members may be the ones that lost "
+            f"their data. Before you replace any, see: {guide}"
+        )
     repair = f"To repair it: {suggest.orchestrator('etcd replace-member', node)}"
     if len(etcd.facts.answered) < quorum(sum(not member.learner for member in etcd.facts.members)):
-        repair = f"Too few members are left to replace it; see: {suggest.orchestrator('help disaster-recovery')}"
+        repair = f"Too few members are left to replace it; see: {guide}"
     return (
         f"{node} serves a different etcd cluster, probably because it lost its data; writes that go there will be "
         f"lost. {repair}"

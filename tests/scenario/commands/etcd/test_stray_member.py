@@ -172,10 +172,11 @@ def test_replacement_times_out_until_the_pods_are_back(cluster):
     cluster.run("resume", run)
 
 
-def test_replacement_is_not_suggested_without_a_quorum(cluster):
+@pytest.mark.parametrize("second_fault", [lambda host: host.etcd.lose_disk(), lambda host: host.stop_component("etcd")])
+def test_replacement_is_not_suggested_if_one_member_has_the_data(cluster, second_fault):
     cluster.run("etcd status")  # saves the hosts
-    for node in ("cp-1", "cp-3"):
-        cluster.site.machines[node].etcd.lose_disk()
+    cluster.site.machines["cp-1"].etcd.lose_disk()
+    second_fault(cluster.site.machines["cp-3"])
 
     troubles = " ".join(json.loads(cluster.run("etcd status -o json").out)["troubles"])
 
