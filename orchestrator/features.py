@@ -7,6 +7,7 @@ module below `orchestrator`.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -47,6 +48,15 @@ class Rule:
         return f"{self.verb} {kind}{named}" + (f" in {self.namespace}" if self.namespace else "")
 
 
+class Verification(Enum):
+    """When a run checks the whole cluster."""
+
+    EACH_NODE = auto()
+    AT_THE_END = auto()
+    #: At the end too, but no probe runs beforehand: the cluster may be broken, and the operator in a hurry.
+    AFTER_A_REPAIR = auto()
+
+
 class Run(NamedTuple):
     """What is special about the runs of one kind."""
 
@@ -54,6 +64,7 @@ class Run(NamedTuple):
         "maintenance.drain.plan:undo"  # (run, plan, previous) -> the plan that undoes the run; "" if there is none
     )
     maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
+    verification: Verification | None = None  # None unless the run changes hosts, and leaves the cluster running
     undoes_hosts: bool = False  # undoing such maintenance also reverts what was installed on hosts
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
     changes_ca: bool = False  # the run replaces the CA in the kubeconfig

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 from orchestrator import suggest
@@ -211,6 +211,7 @@ class App(Connection):
                         stop=stop,
                         resumed=resumed,
                         closed=self._closed(plan, journal),
+                        obsolete=self._obsolete(plan, journal),
                         unattended=lambda run: run == self._dead_run or runs.owner_process_dead(run),
                         would_undo=would_undo,
                         cluster=self.cluster_label,
@@ -264,11 +265,21 @@ class App(Connection):
         hours, took = window.parse(self.settings.window), durations(runs.durations(plan.kind))
 
         def closed(lane: Lane) -> str:
+            if journal.previous and all(step.params.VERIFIES for step in lane.steps):
+                return ""  # what was changed is always checked
             left = (step for step in lane.steps if step.id not in journal.done)
             needed_s = sum(last_duration(step, plan, took) or 0.0 for step in left)
             return hours.refusal(lane.node, self.clock.wall(), needed_s)
 
         return closed
+
+    def _obsolete(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
+        """Return a function that says why a lane has nothing left to do: its node has been deleted."""
+        if not run_kind(plan.kind).maintenance:
+            return lambda _: ""
+        from orchestrator.maintenance.verification.deleted_nodes import why_obsolete  # noqa: PLC0415  slow to import
+
+        return partial(why_obsolete, self.writer, plan, journal)
 
     def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
         """Also hold the Lease if the API server responds, because other runs only check the Lease."""

@@ -26,6 +26,7 @@ from lab.bench import (
     startup,
     strategies,
     upgrades,
+    verification,
 )
 from lab.bench.report import Figures
 
@@ -56,7 +57,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
     bench.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
-    what = "defaults|drains|upgrade|os-upgrade|strategies|restore|backup|export|scale|fleet"
+    what = "defaults|drains|upgrade|os-upgrade|strategies|restore|backup|export|scale|fleet|verification"
     others = bench.add_subparsers(metavar=what, help="run a different benchmark")
     default_drains.add(others)
     moves.add(others)
@@ -68,6 +69,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     exports.add(others)
     scale.add(others)
     fleet.add(others)
+    verification.add(others)
 
 
 def _bench(args: argparse.Namespace) -> int:

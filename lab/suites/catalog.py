@@ -61,6 +61,7 @@ _NEWEST = {"LAB_VERSION": versions.NEWEST}
 SUITES = (
     _journey("year-upgrade"),
     _journey("year-maintenance"),
+    _journey("bad-updates"),
     _on_fakes(
         "matrices",
         "tests/unit",

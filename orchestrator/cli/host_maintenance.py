@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
 import typer
@@ -23,10 +23,9 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import finding_list, findings_text, refuse_unaccepted
-from orchestrator.maintenance.health.soak_steps import Soak
 from orchestrator.maintenance.machines.add.command import check_accepted
 from orchestrator.maintenance.rolling import safeguards
-from orchestrator.maintenance.rolling.durations import durations, estimated_duration, step_name
+from orchestrator.maintenance.rolling.durations import durations, estimated_duration
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
 from orchestrator.maintenance.system import command as maintenance
 from orchestrator.maintenance.system import output as report
@@ -34,6 +33,7 @@ from orchestrator.maintenance.system.host_command import KIND, VERSION_SKEW, Hos
 from orchestrator.maintenance.system.options import HostOptions, SystemOptions
 from orchestrator.maintenance.system.readiness import ACCEPTABLE
 from orchestrator.maintenance.system.reboot_steps import Reboot
+from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
 from orchestrator.operations import App, RunOutcome
 from orchestrator.text import names
 
@@ -160,7 +160,6 @@ def maintain_hosts(
         log(findings)
     if prepared.why:
         log(f"Using strategy {prepared.strategy}: {prepared.why}")
-    took |= {(step_name(step), step.node): soak_s for step in prepared.plan.steps_of(Soak.Params)}
     summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
@@ -195,5 +194,7 @@ def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict
 
 def _result(work: maintenance.HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).previous
+    skipped = noted_nodes(applied, DELETED)
+    work = replace(work, targets=tuple(target for target in work.targets if target.name not in skipped))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
     return f"{report.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"

@@ -55,11 +55,30 @@ def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, 
     `metadata` is stored with the run.
     """
     return app.perform(
-        plan,
+        verified(app, plan),
         on_preview=lambda previews: _show_steps(app, previews, summarized=bool(summary)),
         on_ready=lambda: _introduce(app, plan, summary),
         metadata=metadata,
     )
+
+
+def verified(app: App, plan: Plan) -> Plan:
+    """Return the plan with its checks of the whole cluster, if its kind of run has any."""
+    mode = run_kind(plan.kind).verification
+    if mode is None:
+        return plan
+    from orchestrator.cli.verification import add_checks  # noqa: PLC0415  slow to import, and a drain has none
+
+    return add_checks(app, plan, mode)
+
+
+def verification_result(outcome: RunOutcome) -> tuple[dict[str, Any], str]:
+    """Return what a run has checked: its JSON fields, and the lines that follow its result."""
+    if not outcome.run or run_kind(outcome.plan.kind).verification is None:
+        return {}, ""
+    from orchestrator.cli.verification import checked  # noqa: PLC0415
+
+    return checked(outcome.run)
 
 
 def run_plan_or_clean_up(
@@ -188,7 +207,9 @@ def finish(
         _refuse_denied(answers)
     if outcome.exit_code or not app.settings.quiet or not output.for_people:
         result = table or _table(app, outcome, shown or done)
-        show(output, {**_document(app, outcome, done), **(more or {})}, f"{result}\n{text}" if text else result)
+        fields, checked = verification_result(outcome)
+        document = {**_document(app, outcome, done), **(more or {}), **fields}
+        show(output, document, "\n".join(filter(None, (result, text, checked))))
         if output.for_people and not table and not isinstance(app.sink, JsonLines):  # stderr is for events then
             _say_duration(outcome)
     if outcome.exit_code:
@@ -236,7 +257,7 @@ def _table(app: App, outcome: RunOutcome, done: str) -> str:
         return f"{title}: {'nothing to do' if idle else _would_be(done, end)}{end}"
     lines = []
     for node in outcome.plan.nodes():
-        steps = [p for p in previews if p.step.node == node]
+        steps = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
         if why := next((p.decision.why for p in steps if p.step.params.EXPLAINS and isinstance(p.decision, Done)), ""):
             lines.append(f"node/{node}: {why}{end}")
             continue

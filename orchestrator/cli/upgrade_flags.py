@@ -54,6 +54,20 @@ MaxUnavailable = Annotated[
         help="How many workers to upgrade at the same time.",
     ),
 ]  # fmt: skip
+Canary = Annotated[
+    int,
+    typer.Option(
+        "--canary", metavar="N", min=0, show_default="none", rich_help_panel=STRATEGY,
+        help="Finish this many workers before starting on the rest.",
+    ),
+]  # fmt: skip
+SoakTime = Annotated[
+    str,
+    typer.Option(
+        "--soak", metavar="DURATION", rich_help_panel=STRATEGY,
+        help="How long the cluster must stay healthy before the first worker, and again after the --canary workers.",
+    ),
+]  # fmt: skip
 PauseAfter = Annotated[
     str,
     typer.Option(
@@ -135,6 +149,8 @@ class UpgradeFlags(HookFlags):
     strategy: Strategy = "rolling"
     workers: WorkersWhen = "each-hop"
     max_unavailable: MaxUnavailable = 1
+    canary: Canary = 0
+    soak: SoakTime = "0"
     pause_after: PauseAfter = ""
     os_packages: OsPackages = ""
     reboot: Reboot = None

@@ -30,6 +30,7 @@ from orchestrator.kube.kubeconfig import selecting
 from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node, WebAnswer
 from orchestrator.kube.objects import ApiObjects
+from orchestrator.kube.probes import ApiProbes
 from orchestrator.shell import command_line, invocation, script
 from orchestrator.transport import detached, web
 from orchestrator.transport.local import LocalTransport
@@ -258,6 +259,12 @@ class WriteClient(ReadClient, ApiWriter):
         if once and done.rc:
             detached.clean(host, unit)
         return done
+
+    def probes(self) -> ApiProbes:
+        return ApiProbes(self._session, self._clock, self._sink, patience_s=self._patience_s)
+
+    def reload_credentials(self) -> None:
+        self._session.reload_credentials()
 
     def objects(self) -> ApiObjects:
         return ApiObjects(self._session, self._clock, self._sink, patience_s=self._patience_s)

@@ -11,7 +11,7 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
 from orchestrator.engine.host import Completed, Host
-from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal, LoadBalancer, WebAnswer
+from orchestrator.kube.model import Answer, DnsService, FieldManagerUse, LeaseRenewal, LoadBalancer, WebAnswer
 from orchestrator.kube.protocols import KubeReader, KubeWriter
 
 if TYPE_CHECKING:
@@ -60,6 +60,22 @@ class CheckSource(Protocol):
 
     def run_check(self, command: str, directory: str) -> Completed:
         """Run the user's shell command on this machine. kubectl in it reaches this cluster."""
+
+
+class ProbeObjects(Protocol):
+    """Creates and deletes the objects of probes. `owner` is the value of their label."""
+
+    def dns_service(self) -> DnsService | None:
+        """Return the Service of the cluster's DNS servers; None if there is none."""
+
+    def create_service(self, owner: str, dns: DnsService) -> tuple[str, ...]:
+        """Create another Service for the DNS servers, on TCP port 53. Return its address in each IP family."""
+
+    def create_pod(self, owner: str, node: str, image: str) -> str:
+        """Create a pod on a node, even a cordoned one, from an image that is already there. Return its UID."""
+
+    def delete(self, owner: str) -> None:
+        """Delete this owner's objects, and any that a killed process left more than ten minutes ago."""
 
 
 class ClusterReader(KubeReader, CheckSource, Protocol):
@@ -154,6 +170,12 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
 
         With `once`, a command only starts again after a call has returned its failure.
         """
+
+    def probes(self) -> ProbeObjects:
+        """Return a client for the objects of probes."""
+
+    def reload_credentials(self) -> None:
+        """Read the kubeconfig again, because the run may have changed its certificates."""
 
     def objects(self) -> ApiObjects:
         """Return a client that reads and writes objects of any kind."""

@@ -56,6 +56,8 @@ class StepContext:
     stopping: Callable[[], bool] = lambda: False
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     terminated: Callable[[], bool] = lambda: False
+    previous: Callable[[], Previous] = dict  # returns what the journal has recorded so far
+    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # see `Journal.note`
 
     def first_facts(self, facts: F) -> F:
         """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""

@@ -6,6 +6,7 @@ point the journal therefore says which steps may have changed something. The rec
     plan                               the first record: the whole plan, and who started the run on which cluster
     started                            a step is about to change something; has the facts before the change
     command                            a command ran on a host, or a file was copied; for people only
+    noted                              a value that later steps need, such as a baseline; the latest one counts
     finished                           a step reached its goal
     failed, stopped, ended, resumed    the state of the run
     released                           a later run has undone this one
@@ -28,8 +29,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+import msgspec
+
 from orchestrator import child_process, suggest
-from orchestrator.engine.plan import Plan, Previous, StoredFacts
+from orchestrator.engine.plan import Plan, Previous, StepFacts, StoredFacts
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
 from orchestrator.paths import fsync_directory, fsync_file
 
@@ -128,6 +131,8 @@ def _parse(records: list[Record]) -> Contents:
         if kind == "started":
             previous.setdefault(record["step"], record["before"])
             began[record["step"]] = record["at"]
+        elif kind == "noted":
+            previous[record["name"]] = record["value"]
         elif kind == "finished":
             done.add(record["step"])
             if record["outcome"] == "changed" and record["step"] in began:
@@ -264,6 +269,12 @@ class Journal:
         record = self.mark("started", step=step, before=dict(before))
         with self._mutex:
             self._previous[step] = record["before"]
+
+    def note(self, name: str, value: StepFacts) -> None:
+        """Record a value, which `recorded` finds by its name. Unlike the ID of a step, a name begins with a letter."""
+        record = self.mark("noted", name=name, value=msgspec.to_builtins(value))
+        with self._mutex:
+            self._previous[name] = record["value"]
 
     def finished(self, step: str, outcome: str) -> None:
         """Record that a step reached its goal; `outcome` is `changed` or `skipped`."""

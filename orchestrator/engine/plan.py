@@ -18,7 +18,7 @@ from orchestrator.errors import FactUnreadable
 
 #: The facts of a step as the journal stores them. `recorded` gives them their type back.
 StoredFacts = Mapping[str, Any]
-#: Step id -> the facts before this run first applied the step.
+#: Step id -> the facts before this run first applied the step. Also the run's notes, by their names.
 Previous = Mapping[str, StoredFacts]
 
 #: Version of the JSON form. Plans of other versions are refused.
@@ -47,6 +47,8 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     EXPLAINS: ClassVar[bool] = False
     #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
     PREPARES: ClassVar[bool] = False
+    #: The step checks the outcome of the others, so a plan in which they have nothing to do does not need it.
+    VERIFIES: ClassVar[bool] = False
 
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
     of_run: str = ""  # the run that this plan undoes

@@ -19,6 +19,7 @@ from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -100,6 +101,12 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
         if isinstance(decision, Needed) and not step.params.only_if:
             needed.add(step.id)
         previews.append(Preview(step, decision))
+    return _without_needless_checks(previews)
+
+
+def _without_needless_checks(previews: list[Preview]) -> tuple[Preview, ...]:
+    if all(isinstance(each.decision, Done) or each.step.params.VERIFIES for each in previews):
+        return tuple(each for each in previews if not each.step.params.VERIFIES)
     return tuple(previews)
 
 
@@ -122,6 +129,7 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     resumed: bool = False,
     start_thread: Callable[[Callable[[], None]], None] = in_thread,
     closed: Callable[[Lane], str] = lambda _: "",
+    obsolete: Callable[[Lane], str] = lambda _: "",
     unattended: Callable[[str], bool] = runs.owner_process_dead,
     would_undo: Callable[[str], bool] = lambda _: True,
     cluster: str = "",
@@ -129,13 +137,16 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     """Carry out the steps of `plan` that the journal does not mark as finished.
 
     `closed` returns why no work may start on a node now, or "". Work on nodes that are out of service continues.
+    `obsolete` returns why the rest of a lane is skipped, or "".
     `unattended` returns whether the process of a run is known to have exited: its lock is taken over immediately.
     `would_undo` returns whether undoing a run would change anything. `cluster` is the cluster's name on screen.
 
     The first failure is raised. Its notes list the step and the failures of other steps.
     """
     plan = with_typed_params(plan, actions)
-    run = _Run(plan, writer, actions, journal, clock, sink, stop, resumed, closed, would_undo, _positions(plan))
+    run = _Run(
+        plan, writer, actions, journal, clock, sink, stop, resumed, closed, obsolete, would_undo, _positions(plan)
+    )
     began, refused = clock.now(), resumed
     run.emit(
         "run.started", title=plan.title, nodes=list(plan.nodes()), resumed=resumed, waves=len(plan.waves),
@@ -231,6 +242,7 @@ class _Run:
     stop: Stop
     resumed: bool
     closed: Callable[[Lane], str]
+    obsolete: Callable[[Lane], str]
     would_undo: Callable[[str], bool]
     positions: Mapping[str, Mapping[str, int]]
     lease: Lease = field(init=False)
@@ -277,6 +289,8 @@ class _Run:
     def carry_out(self) -> None:
         """Carry out the waves. Each starts when the one before is finished."""
         progress = _progress(self.plan)
+        if self.resumed:
+            self._verify_again()
         for number, wave in enumerate(self.plan.waves, start=1):
             steps = {step.id for lane in wave.lanes for step in lane.steps}
             if steps <= self.journal.done:
@@ -288,6 +302,19 @@ class _Run:
             if not steps <= self.journal.done:
                 raise self._interrupted("stopped on request between two steps")
             self.emit("wave.finished", wave=number)
+
+    def _verify_again(self) -> None:
+        """Repeat the check that precedes the next wave, unless that wave has begun. The result may be days old."""
+        done = self.journal.done
+        for number, (before, wave) in enumerate(pairwise(self.plan.waves), start=1):
+            if all(step.id in done for lane in wave.lanes for step in lane.steps):
+                continue
+            if not any(self._has_begun(lane) for lane in wave.lanes):
+                for step in (step for lane in before.lanes for step in lane.steps):
+                    if step.params.VERIFIES and step.params.precondition and step.id in done:
+                        self._run_steps(number, Lane(step.node, (step,)), [step])
+                self._raise_failure()
+            return
 
     def _run_lanes(self, number: int, wave: Wave) -> None:
         if len(wave.lanes) == 1:
@@ -318,6 +345,13 @@ class _Run:
         todo = [step for step in lane.steps if step.id not in self.journal.done]
         if todo and not self._has_begun(lane):
             todo = [step for step in lane.steps if step in todo or step.params.precondition]
+        if todo and (why := self.obsolete(lane)):
+            for step in todo:
+                self._skip(step, why)
+        else:
+            self._run_steps(number, lane, todo)
+
+    def _run_steps(self, number: int, lane: Lane, todo: list[Step[Any]]) -> None:
         may_repeat = self.resumed
         while todo and not self.stop.soft and self._may_continue(lane):
             step = todo.pop(0)
@@ -376,8 +410,7 @@ class _Run:
         began = self.clock.now()
         self._guard()
         if step.params.skipped(self.journal.previous):
-            self.journal.finished(step.id, "skipped")
-            self.emit_step(step, "step.skipped", outcome="skipped", took_s=0.0, why="not needed")
+            self._skip(step, "not needed")
             return None
         action = self.actions[step.action]
         facts = action.probe(self.writer, step)
@@ -401,6 +434,10 @@ class _Run:
         self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - began, 3), why=decision.why)
         return None
 
+    def _skip(self, step: Step[Any], why: str) -> None:
+        self.journal.finished(step.id, "skipped")
+        self.emit_step(step, "step.skipped", outcome="skipped", took_s=0.0, why=why)
+
     def _reach_goal(self, step: Step[Any], action: Action, facts: StepFacts, began: float) -> Decision:
         """Apply the step, then probe until the step is Done. Apply again if `decide` says so."""
         deadline = None if step.timeout_s is None else began + step.timeout_s
@@ -412,6 +449,7 @@ class _Run:
             waiting=partial(self._guard, deadline, finish_first=False),
             stopping=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
+            previous=lambda: self.journal.previous, note=self.journal.note,
         )  # fmt: skip
         self._apply(action, facts, context)
         if isinstance(action, RunOnce):

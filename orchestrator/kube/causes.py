@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 
@@ -56,9 +56,9 @@ def why_short(reader: KubeReader, workload: Workload) -> str:
     return causes[0].says if causes else newest_warning(reader, workload.namespace, workload.uid)
 
 
-def pods_in(reader: KubeReader, namespace: str) -> tuple[Pod, ...]:
-    """List the pods of a namespace."""
-    return reader.pods_of(Budget(namespace, "", Selector(), allowed=0, healthy=0, needed=0, expected=0))
+def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None = None) -> tuple[Pod, ...]:
+    """List the pods of a namespace: all, or those with these labels."""
+    return reader.pods_of(Budget(namespace, "", Selector(labels or {}), allowed=0, healthy=0, needed=0, expected=0))
 
 
 def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:

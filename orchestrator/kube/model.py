@@ -25,8 +25,12 @@ EXCLUDE_FROM_BALANCERS = "node.kubernetes.io/exclude-from-external-load-balancer
 EXCLUSION_ANNOTATION = "kube-orchestrator.io/balancer-exclusion"
 #: The key of the taint that all nodes have from `cluster stop` until `cluster start` has finished.
 CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
+#: The label of probe pods and their Services. Its value says which step or command has created them.
+PROBE_LABEL = "kube-orchestrator.io/probe"
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
 KURED_LOCK = "weave.works/kured-node-lock"
+#: Source: the kubelet resets a container's back-off once it has run for this long.
+CRASH_LOOP_S = 600.0
 #: The ConfigMap in kube-system that the Cluster Autoscaler keeps. Source: its FAQ, `--status-config-map-name`.
 AUTOSCALER_STATUS = "cluster-autoscaler-status"
 
@@ -131,6 +135,7 @@ class Pod:
     completes: bool = False  # its restartPolicy is Never or OnFailure, so it runs to completion
     restarts: int = 0  # the highest restart count of its containers
     readiness_probe: bool = False  # a container has a readiness probe
+    crashed: bool = False  # the previous run of one of its containers ended by itself within minutes
 
     @property
     def key(self) -> str:
@@ -299,6 +304,15 @@ class Node:
         return condition.message if condition and condition.message else self.ready_reason
 
     @property
+    def problems(self) -> dict[str, str]:
+        """Condition -> a description, for each condition that keeps pods off the node."""
+        found = {} if self.ready else {"Ready": "is not Ready" + (f" ({why})" if (why := self.why_not_ready) else "")}
+        for name in ("DiskPressure", "MemoryPressure", "PIDPressure", "NetworkUnavailable"):
+            if name in self.conditions and self.conditions[name].status == "True":
+                found[name] = f"reports {name}"
+        return found
+
+    @property
     def lost(self) -> bool:
         """Whether the kubelet has stopped reporting. Source: node lifecycle controller, `NodeStatusUnknown`."""
         return not self.ready and self.ready_reason == "NodeStatusUnknown"
@@ -400,6 +414,7 @@ class Workload:
     job: JobRules | None = None  # None for other kinds
     selector: Selector | None = None  # None if unknown
     ordered: bool = False  # a StatefulSet with the podManagementPolicy OrderedReady
+    revision: str = ""  # changes with the pod template of a StatefulSet or a DaemonSet, but not with its scale
 
 
 @dataclass(frozen=True, slots=True)
@@ -411,6 +426,14 @@ class Service:
     headless: bool = False  # clients find the pods by DNS
     namespace: str = ""
     name: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class DnsService:
+    """The Service of the cluster's DNS servers, in kube-system."""
+
+    selector: Mapping[str, str]
+    target_port: int | str = 53  # on its pods, for TCP
 
 
 @dataclass(frozen=True, slots=True)

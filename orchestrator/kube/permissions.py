@@ -101,6 +101,13 @@ HEALTH = (
     *rules("apps", "replicasets", "watch", optional=True),
     *(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name)),
 )
+#: To try nodes with a probe pod. Without these, the probe's result is "not checked".
+PROBE = (
+    *rules("", "pods", "list create delete", namespace=NAMESPACE, optional=True),
+    *rules("", "services", "list create delete", namespace=NAMESPACE, optional=True),
+)
+#: To compare workloads with the run's baseline, for commands that do not read them anyway.
+COMPARISON = tuple(replace(rule, optional=True) for rule in (*rules("", "pods", "list"), *CONTROLLERS))
 #: To take nodes out of service one at a time, with health checks in between.
 MAINTENANCE = with_forecast(
     *FINDING,
@@ -111,6 +118,7 @@ MAINTENANCE = with_forecast(
     *rules("", "nodes/proxy", "get", optional=True),
     *MOVES,
     *STORAGE_CHECKS,
+    *PROBE,
 )
 #: To read kubeadm's configuration.
 KUBEADM = rules("", "configmaps", "get", namespace=NAMESPACE, name="kubeadm-config")

@@ -127,6 +127,16 @@ class Session:
             return ""
         return hashlib.sha256(certificates).hexdigest() if certificates else ""
 
+    def reload_credentials(self) -> None:
+        """Read the kubeconfig again, after a run has given it a new certificate or CA. The server stays the same."""
+        if self.offline or not self.choice.files:
+            return
+        path = str(self.choice.files[0]) if len(self.choice.files) == 1 else None
+        choice = kubeconfig.choose(path, self.choice.context)
+        if choice != self.choice and choice.server and choice.server.server.rstrip("/") == self.server:
+            self.choice = choice
+            self.identities = Identities(choice)
+
     def close(self) -> None:
         """Close the idle connections. A later request opens new ones."""
         with self._lock:

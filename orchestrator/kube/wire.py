@@ -315,6 +315,7 @@ class WorkloadStatus(Wire):
     desired_number_scheduled: int | None = None
     ready: int = 0
     failed: int = 0
+    update_revision: str = ""
     conditions: list[Condition] | None = None
 
     @property
@@ -343,13 +344,16 @@ class WorkloadObject(Wire):
                 wanted, ready = spec.parallelism, status.ready
             case _:
                 wanted, ready = spec.replicas, status.ready_replicas
-        created, lock = epoch(meta.creation_timestamp) or 0.0, (meta.annotations or {}).get(KURED_LOCK, "")
+        annotations = meta.annotations or {}
+        created, lock = epoch(meta.creation_timestamp) or 0.0, annotations.get(KURED_LOCK, "")
         pods = status.replicas or status.current_number_scheduled
         return Workload(
             kind, meta.namespace, meta.name, meta.uid, meta.controller(), wanted, ready, lock, status.failure, created,
             pods, spec.template.spec.node_name if spec.template else "",
             spec.job_rules(status.failed) if kind == "Job" else None, spec.pod_selector(kind),
             ordered=kind == "StatefulSet" and spec.pod_management_policy == "OrderedReady",
+            # Source: apps/v1, `DeprecatedTemplateGeneration`: the API server counts a DaemonSet's templates there.
+            revision=status.update_revision or annotations.get("deprecated.daemonset.template.generation", ""),
         )  # fmt: skip
 
 

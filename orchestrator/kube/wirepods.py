@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import datetime
 from functools import lru_cache
 from typing import Any
 
 import msgspec
 
 from orchestrator.decoding import decoder
-from orchestrator.kube.model import MOVE_ANNOTATION, MoveRecord, Pod, PodStorage, Toleration
+from orchestrator.kube.model import CRASH_LOOP_S, MOVE_ANNOTATION, MoveRecord, Pod, PodStorage, Toleration
 from orchestrator.kube.scheduling import HostPort, Scheduling
 from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity, read_move
 from orchestrator.kube.wirescheduling import NULL, read_scheduling
@@ -149,6 +150,15 @@ class Terminated(Wire):
 
     exit_code: int = 0
     reason: str = ""
+    started_at: datetime | None = None
+    finished_at: datetime | None = None
+
+    @property
+    def is_crash(self) -> bool:
+        """Whether the container exited soon after its start. One that a reboot has ended has the reason `Unknown`."""
+        if self.reason == "Unknown" or self.started_at is None or self.finished_at is None:
+            return False
+        return (self.finished_at - self.started_at).total_seconds() < CRASH_LOOP_S
 
     def __str__(self) -> str:
         """Return the exit code, and the reason if it is informative. The termination message may contain secrets."""
@@ -167,6 +177,11 @@ class ContainerStatus(Wire):
     last_state: ContainerState | None = None
     container_id: str = msgspec.field(default="", name="containerID")
     restart_count: int = 0
+
+    @property
+    def crashed(self) -> bool:
+        """Whether the container's previous run was a crash."""
+        return bool(self.last_state and self.last_state.terminated and self.last_state.terminated.is_crash)
 
 
 class PodAddress(Wire):
@@ -254,6 +269,7 @@ class PodObject(Wire):
             pre_stop=any(c.lifecycle and c.lifecycle.pre_stop for c in self.spec.all_containers),
             completes=self.spec.restart_policy in ("Never", "OnFailure"),
             restarts=max((c.restart_count for c in status.all_containers), default=0),
+            crashed=any(c.crashed for c in status.container_statuses or ()),
             readiness_probe=any(c.readiness_probe is not None for c in self.spec.all_containers),
         )
 

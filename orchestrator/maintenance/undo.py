@@ -12,6 +12,7 @@ from orchestrator.engine.plan import Plan, Previous, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
+from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
 _CORDON, _RETURN = "node.cordon", "node.return"
 #: The step with which a playbook undoes the run of its current command.
@@ -35,7 +36,7 @@ def undo_or_abandon(run: str, plan: Plan, previous: Previous) -> Plan:
     """
     kind = run_kind(plan.kind)
     if not kind.undo:
-        return Plan("release", f"release {run}", ())
+        return Plan("release", f"release {run}", remove_probes(run, plan, previous))
     try:
         return undo(run, plan, previous)
     except Refused:
@@ -46,7 +47,7 @@ def undo_or_abandon(run: str, plan: Plan, previous: Previous) -> Plan:
 
 def _plan_with(planner: str, run: str, plan: Plan, previous: Previous) -> Plan:
     undone: Plan = load(planner)(run, plan, previous)
-    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, previous)))
+    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, previous), *remove_probes(run, plan, previous)))
 
 
 def undoes_everything(kind: str, undo_plan: Plan) -> bool:

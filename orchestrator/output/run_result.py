@@ -40,6 +40,7 @@ class StepShape(Shape):
     #: `power.applications`, `power.forget`.
     #: Removing a control plane node that has the site's own files also: `remove.files`.
     #: With a virtual IP for the API: `address.hand_over`, `address.start_keepalived`, `address.disable_keepalived`.
+    #: Verification: `cluster.baseline`, `node.probe`, `cluster.verify`, `probe.remove`.
     #: Certificates: `certificates.begin`, `certificates.write`, `certificates.restart`, `certificates.kubeconfig`,
     #: `certificates.gate`, `certificates.publish`, `certificates.tokens`, `certificates.pods`, `certificates.finish`.
     action: str
@@ -87,6 +88,15 @@ class RunResult(Document):
     findings: list[UpgradeFinding] | None = None
     #: Only for `resources restore`, and for a `resume` that finished one.
     resources: list[RestoredObject] | None = None
+    verification: VerificationShape | None = None  # Only after a run that has changed hosts.
+
+
+class VerificationShape(Shape):
+    """How the cluster was verified after a run."""
+
+    checked: list[str]  # What passed.
+    ignored: list[str]  # What is unhealthy but did not stop the run, each with the reason.
+    not_checked: list[str]  # What could not be checked, each with the reason.
 
 
 class UpgradeFinding(Shape):

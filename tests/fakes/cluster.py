@@ -59,6 +59,7 @@ class _Controller:
     node: str = ""  # the node that its template names
     deployment: OwnerRef | None = None
     on_delete: bool = False  # its update strategy is OnDelete
+    revision: str = ""  # change it to deploy another template
 
 
 @dataclass
@@ -659,7 +660,15 @@ class FakeView:
         selector = Selector(controller.pod["labels"])
         names = (owner.kind, controller.namespace, owner.name, owner.uid)
         ordered = owner.kind == "StatefulSet"
-        return Workload(*names, controller.deployment, controller.replicas, ready, selector=selector, ordered=ordered)
+        return Workload(
+            *names,
+            controller.deployment,
+            controller.replicas,
+            ready,
+            selector=selector,
+            ordered=ordered,
+            revision=controller.revision,
+        )
 
     def deployments(self, namespace):
         with self._asked("deployments", namespace):

@@ -28,7 +28,7 @@ from orchestrator.errors import (
     Refused,
     StoreError,
 )
-from orchestrator.kube.model import Answer, LeaseRenewal, NodeAddress, PodChange
+from orchestrator.kube.model import PROBE_LABEL, Answer, LeaseRenewal, NodeAddress, PodChange
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
 from orchestrator.maintenance.packages.steps import host_facts
@@ -47,6 +47,7 @@ from tests.fakes.site_machines import ENDPOINT, KEYS, FakeMachine, snapshot_of
 from tests.fakes.site_members import Members
 from tests.fakes.site_objects import SiteLeases, SiteObjects
 from tests.fakes.site_pki import ClusterPki
+from tests.fakes.site_probes import SiteProbes
 from tests.fakes.site_rules import Rules
 
 #: How long the real adapters retry an API server, and a host.
@@ -113,6 +114,7 @@ class FakeSite(FakeCluster):
         self.tokens, self.endpoint = {}, ENDPOINT
         self.diary, self.changes, self.arguments = [], [], []
         self.operator_commands, self.update_refusal = {}, ""
+        self.probe_services = set()  # by their owners
         self.hooks, self.hook_rc = [], 0
         self.last_asked = clock.wall()
         self.rules = Rules(self, "ann@laptop", max_unavailable)
@@ -174,9 +176,17 @@ class FakeSite(FakeCluster):
             self.remove_pod(pod.key)
 
     def _record(self, change):
-        if isinstance(change, PodChange) and change.gone:
+        if isinstance(change, PodChange) and change.gone and PROBE_LABEL not in change.pod.labels:
             self.diary.append(f"end {change.pod.key}")
         super()._record(change)
+
+    def _become_ready(self, pod):
+        host = self.machines.get(self.pods.get(pod.key, pod).node)
+        if host and (why := host.faults.get("sandbox")):
+            self.warnings[pod.uid] = f"Failed to create pod sandbox: {why}"
+            self.after(10.0, lambda: self._become_ready(pod) if pod.key in self.pods else None)
+        else:
+            super()._become_ready(pod)
 
     def _schedule(self, pod):
         super()._schedule(pod)
@@ -500,6 +510,12 @@ class FakeSiteHands(FakeSiteView, FakeHands):
 
     def recording(self, *_):
         return nullcontext()
+
+    def probes(self):
+        return SiteProbes(self._site, self, self._life)
+
+    def reload_credentials(self):
+        pass
 
     def objects(self):
         return SiteObjects(self._site, self._life)

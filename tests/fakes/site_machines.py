@@ -39,6 +39,7 @@ from tests.fakes.site_own_api import OwnApiOnHost
 from tests.fakes.site_parts import ScriptFailed
 from tests.fakes.site_pki import PkiOnHost
 from tests.fakes.site_power import PowerOnHost
+from tests.fakes.site_probes import ProbesOnHost
 from tests.fakes.site_rebuild import RebuildOnHost
 from tests.fakes.site_signing_keys import SigningKeysOnHost
 from tests.fakes.site_units import UnitsOnHost
@@ -231,7 +232,7 @@ class FakeMachine:
 
     @cached_property
     def parts(self):
-        others = (self.edits, self.virtual_ip, OwnApiOnHost(self), SigningKeysOnHost(self))
+        others = (self.edits, self.virtual_ip, OwnApiOnHost(self), SigningKeysOnHost(self), ProbesOnHost(self))
         return (self.etcd, self.joining, self.pki, self.power, self.units, self.rebuild, *others)
 
     @cached_property

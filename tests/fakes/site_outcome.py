@@ -1,12 +1,13 @@
 """What must hold on the simulated cluster after a command. This uses none of the program's health code."""
 
 from tests.fakes.site_machines import LIST, minor_of
+from tests.fakes.site_probes import leftovers
 
 
 def shortcomings(site, version, *, cordoned=()):
     """Return everything that is wrong two minutes later. All hosts must be at `version`, unless that is None."""
     site.pass_time(120)
-    found = [*site.rules.broken, *_of_nodes(site, cordoned), *_of_workloads(site), *_of_etcd(site)]
+    found = [*site.rules.broken, *_of_nodes(site, cordoned), *_of_workloads(site), *_of_etcd(site), *leftovers(site)]
     if version and site.kubernetes != version:
         found.append(f"configured for {site.kubernetes}")
     for name, machine in site.machines.items():

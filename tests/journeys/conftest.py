@@ -5,6 +5,7 @@ import shlex
 import pytest
 
 from lab import installation, state
+from lab.state import Shape
 from lab.suites.catalog import JOURNEY_CLUSTER
 from lab.suites.runner import FAILED_CHECK
 from tests.journeys.journey import Journey
@@ -25,7 +26,8 @@ def journey(request, tmp_path_factory):
     """The program is installed again each time, so that a continued journey has the latest fix."""
     with state.lock(f"tests-{JOURNEY_CLUSTER}"):
         name = request.path.stem.removeprefix("test_").replace("_", "-")
-        made = Journey(name, installation.install_newest(tmp_path_factory.mktemp("installed")))
+        shape = getattr(request.module, "SHAPE", Shape(3, 1))
+        made = Journey(name, installation.install_newest(tmp_path_factory.mktemp("installed")), shape)
         if request.config.getoption("from_stage"):
             made.resume()
         else:

@@ -15,7 +15,6 @@ from lab import cache, cluster, keepalived, programs, ssh, state
 from lab.cluster import Request
 from lab.errors import LabError
 from lab.processes import attempt
-from lab.state import Shape
 from lab.suites.catalog import JOURNEY_CLUSTER
 from lab.upgrades import application
 from lab.upgrades.access import Access
@@ -51,7 +50,8 @@ class State:
 class Journey:
     """The cluster, the operator, and the clients. A stage is a function that takes this object."""
 
-    def __init__(self, name, binaries):
+    def __init__(self, name, binaries, shape):
+        self._shape = shape
         self.name = name
         self.directory = cache.root() / "journeys" / name
         self.home = self.directory / "home"
@@ -63,7 +63,7 @@ class Journey:
     # ---- the cluster ------------------------------------------------------------------------------------------------
 
     def start(self):
-        """Create a customized cluster with three control plane nodes, in place of one that a journey has left."""
+        """Create a customized cluster, in place of one that a journey has left."""
         if state.load(JOURNEY_CLUSTER):
             cluster.down(JOURNEY_CLUSTER)
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -93,7 +93,8 @@ class Journey:
         if self.state.journey != self.name:
             raise LabError(f"the cluster belongs to {self.state.journey}", remedy="start over, without --from-stage")
         self._connect()
-        keepalived.unplug_load_balancer(self.site.real.cluster)  # if it was off, it has its address again
+        if len(self.site.planes) > 1:
+            keepalived.unplug_load_balancer(self.site.real.cluster)  # if it was off, it has its address again
 
     def remove_cluster(self):
         cluster.down(JOURNEY_CLUSTER)
@@ -108,7 +109,7 @@ class Journey:
         self._state_file.write_bytes(msgspec.json.encode(self.state))
 
     def _connect(self):
-        real = Real(cluster.up(Request(JOURNEY_CLUSTER, Shape(3, 1), OLD, (OLD, NEW))))
+        real = Real(cluster.up(Request(JOURNEY_CLUSTER, self._shape, OLD, (OLD, NEW))))
         command = Command(self.home / "kubeconfig", self.home)
         self.site = Site(real, Access(real.cluster), command)
         path = os.pathsep.join([str(self._binaries), str(programs.kubectl(OLD).parent), os.environ["PATH"]])

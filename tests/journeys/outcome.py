@@ -196,6 +196,7 @@ def _leftovers(journey, _):
     for lease in real.read("-n", "kube-system", "leases")["items"]:
         if lease["metadata"]["name"] == "kube-orchestrator" and lease["spec"].get("holderIdentity"):
             yield "the cluster's lock is held"
+    yield from real.kubectl("get", "pods,services", "-A", "-l", "kube-orchestrator.io/probe", "-o", "name").split()
     for host, found in _on_hosts(journey, _LEFT_ON_HOST).items():
         yield from (f"{host}: {line}" for line in found.splitlines())
     for file in journey.home.glob("state/orchestrator/**/staging/*"):

@@ -14,6 +14,7 @@ for place in / /var/lib/containerd /etc/kubernetes /etc/kubernetes/tmp /var/cach
 done
 ask sizes du -s -D -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
 ask swap sh -c 'tail -n +2 /proc/swaps'
+ask selinux cat /sys/fs/selinux/enforce
 ask cgroup stat -f -c %T /sys/fs/cgroup
 # Files whose contents the preflight checks read, as `HostFacts.files`.
 for file in "$kubelet_config" $kubelet_env_files; do

@@ -64,6 +64,7 @@ class HostFacts:
     disks: Mapping[str, Disk] = field(default_factory=dict)  # the file systems by directory
     sizes_bytes: Mapping[str, int] = field(default_factory=dict)  # directory -> size
     swap: bool = False
+    selinux: bool = False  # SELinux is enabled, even if it is permissive
     cgroup: str = ""  # `v1` or `v2`
     files: Mapping[str, str] = field(default_factory=dict)  # path -> contents of the files that `examine.sh` lists
     images: frozenset[str] = frozenset()  # the images in the container runtime's store
@@ -143,6 +144,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
         disks=_disks(node, parts.get("disk", ())),
         sizes_bytes={path: int(_number(node, "du", size)) for size, path in sizes},
         swap=bool(text("swap")),
+        selinux=bool(text("selinux")),
         cgroup=cgroup_version(text("cgroup")),
         files=pairs("file"),
         images=frozenset(text("images").split()),

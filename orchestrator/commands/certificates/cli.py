@@ -366,7 +366,9 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
             write_stderr("".join(f"  {line}\n" for line in lines))
 
     return app.perform(
-        prepared.plan, on_preview=show_plan, metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted}
+        perform.verified(app, prepared.plan),
+        on_preview=show_plan,
+        metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted},
     )
 
 

@@ -1,6 +1,6 @@
 """`certificates`."""
 
-from orchestrator.features import Command, Feature, Run
+from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 _RESULT = "commands.certificates.cli:result"
@@ -23,9 +23,14 @@ FEATURE = Feature(
             "commands.certificates.cli:replace_ca",
         ),
     ),
-    permissions={"certificates": (*need.FINDING, *need.LEASE)},
+    permissions={"certificates": (*need.FINDING, *need.LEASE, *need.COMPARISON, *need.PROBE)},
     runs={
-        "certificates-renew": Run(undo="", result=_RESULT, resume="commands.certificates.cli:resume_renewal"),
-        "certificates-replace-ca": Run(undo="", result=_RESULT, changes_ca=True),
+        "certificates-renew": Run(
+            verification=Verification.AT_THE_END,
+            undo="",
+            result=_RESULT,
+            resume="commands.certificates.cli:resume_renewal",
+        ),
+        "certificates-replace-ca": Run(verification=Verification.AT_THE_END, undo="", result=_RESULT, changes_ca=True),
     },
 )

@@ -146,6 +146,8 @@ def start(
     app = application(common)
     request = power.prepare_start(app, via, split(skip_nodes), timeout_s, 0.0 if dry else timeout_s, warn)
     plan = planner.start(replace(request, stage_s=stage_s))
+    if not request.obstacle:
+        plan = perform.verified(app, plan)
     outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry or common.verbose))
     if outcome.exit_code:
         table = f"The cluster would be started{perform.suffix(app)}."

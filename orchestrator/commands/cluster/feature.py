@@ -1,6 +1,6 @@
 """`cluster`."""
 
-from orchestrator.features import Command, Feature, Run
+from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
@@ -18,6 +18,7 @@ FEATURE = Feature(
             *need.CONTROLLERS,
             *need.EVENTS,
             *need.KUBEADM,
+            *need.PROBE,
             *need.rules("", "pods", "get list patch delete"),
             *need.rules("", "pods", "create", optional=True),  # only for dry runs
             *need.rules("", "services", "list"),
@@ -40,6 +41,11 @@ FEATURE = Feature(
             resume="commands.cluster.cli:resume",
             undo_result="commands.cluster.cli:undo_result",
         ),
-        "cluster-start": Run(undo="", resume="commands.cluster.cli:resume", result="commands.cluster.cli:result"),
+        "cluster-start": Run(
+            verification=Verification.AFTER_A_REPAIR,
+            undo="",
+            resume="commands.cluster.cli:resume",
+            result="commands.cluster.cli:result",
+        ),
     },
 )

@@ -95,6 +95,8 @@ def _roll_rows(own: RollSettings, path: Path) -> list[tuple[str, str, str]]:
         (roll.CHECKS, bool(own.checks), check_names(effective.enabled_checks)),
         ("health-timeout", own.timeout_s is not None, elapsed(effective.timeout_s or 0)),
         ("load-balancer-delay", own.balancer_delay_s is not None, elapsed(effective.balancer_delay_s or 0)),
+        ("recovery-timeout", own.recovery_timeout_s is not None, elapsed(effective.recovery_timeout_s or 0)),
+        ("probe-pods", own.probe_pods is not None, str(effective.probe_pods).lower()),
     )
     return [(key, str(path) if is_set else "default", value) for key, is_set, value in values]
 

@@ -42,6 +42,10 @@
 #health-timeout: 1h
 ## How long load balancers need to remove or add a node. With 0, nodes are not removed from them.
 #load-balancer-delay: 30s
+## How long nodes and workloads may take to recover after a change, before the run stops.
+#recovery-timeout: 10m
+## Try each node with a temporary pod and Service before it gets workloads again.
+#probe-pods: true
 
 #backup:
 ## Where `etcd backup` stores snapshots, and where the other commands look for them. Do not put passwords here.

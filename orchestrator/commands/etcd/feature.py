@@ -1,7 +1,12 @@
 """`etcd`."""
 
-from orchestrator.features import Command, Feature, Run
+from dataclasses import replace
+
+from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
+
+#: Not part of the role for backups.
+_OUTCOME = tuple(replace(rule, flag="restore") for rule in (*need.COMPARISON, *need.PROBE))
 
 FEATURE = Feature(
     commands=(
@@ -25,17 +30,20 @@ FEATURE = Feature(
         Command("etcd defrag", "Defragment etcd, one member at a time", "commands.etcd.cli:defrag"),
         Command("etcd disarm", "Free space and clear the NOSPACE alarm", "commands.etcd.cli:disarm"),
     ),
-    permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM)},
+    permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM, *_OUTCOME)},
     runs={
         "backup": Run(undo="maintenance.backups.plan:undo", resume="commands.etcd.backup.monitoring:resume"),
         "restore": Run(
+            verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
             resume="commands.etcd.recovery.cli:resume",
             result="commands.etcd.recovery.cli:result",
         ),
-        "rebuild": Run(undo="commands.etcd.rebuild.plan:undo"),
+        "rebuild": Run(verification=Verification.AFTER_A_REPAIR, undo="commands.etcd.rebuild.plan:undo"),
         "replace-member": Run(
-            undo="commands.etcd.replace_member.plan:undo", result="commands.etcd.recovery.cli:replacement_result"
+            verification=Verification.AFTER_A_REPAIR,
+            undo="commands.etcd.replace_member.plan:undo",
+            result="commands.etcd.recovery.cli:replacement_result",
         ),
     },
 )

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from orchestrator.features import Command, Feature, Run
+from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
@@ -26,18 +26,25 @@ FEATURE = Feature(
             *need.KUBEADM,
             *need.STORAGE_CHECKS,
             *need.DESCHEDULER,
+            *need.PROBE,
             *(replace(rule, flag="run") for rule in need.HEALTH),
         )
     },
     runs={
-        "node-add": Run(undo="maintenance.machines.add.plan:undo", result="commands.node.add.cli:resumed_result"),
+        "node-add": Run(
+            verification=Verification.EACH_NODE,
+            undo="maintenance.machines.add.plan:undo",
+            result="commands.node.add.cli:resumed_result",
+        ),
         "node-remove": Run(
+            verification=Verification.EACH_NODE,
             undo="maintenance.machines.remove.plan:undo",
             question=" permanently",
             result="commands.node.remove.cli:resumed_result",
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-run": Run(
+            verification=Verification.EACH_NODE,
             undo="maintenance.system.plan:undo_command",
             maintenance=True,
             result="cli.host_maintenance:resumed_result",

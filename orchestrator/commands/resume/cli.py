@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import typer
 
 from orchestrator.cli.context import application
@@ -9,22 +11,32 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.exit_codes import MEANINGS
 from orchestrator.cli.options import Common, Quiet, RunId
 from orchestrator.cli.output import discard, say, show
+from orchestrator.cli.perform import verification_result
 from orchestrator.cli.run_selection import resolve_last
+from orchestrator.commands.resume.accept import accept_unhealthy
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.features import load, run_kind
 from orchestrator.text import elapsed
 
 _STOPPED_EXITS = {code: MEANINGS[code] for code in (11, 20, 21, 30, 130)}
+Accept = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--accept", metavar="Unhealthy=NAME",
+        help="Continue even though this node, or this workload (NAMESPACE/NAME), is unhealthy. Can be repeated.",
+    ),
+]  # fmt: skip
 
 
 @command(
     "orchestrator resume last",
     "orchestrator resume drain-20261124-0159-7f3a",
+    "orchestrator resume last --accept Unhealthy=shop/web",
     detach=True,
     exits={**_STOPPED_EXITS, 4: "Paused again"},
 )
-def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
+def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: Common) -> None:
     """Continue a run where it stopped.
 
     The run keeps its options. Finished steps are skipped, and each remaining step gets its full timeout again. An etcd
@@ -38,6 +50,8 @@ def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
             show(common.output, document, f"Run {run} was undone; there is nothing to resume.")
         return
     run = engine_runs.resolve(run)
+    if accept:
+        accept_unhealthy(run, accept)
     kind = run_kind(engine_runs.kind_of(run))
     app = application(common, quiet=quiet, live=kind.shows_progress)
     outcome = load(kind.resume)(app, run, app.resume) if kind.resume else app.resume(run)
@@ -50,6 +64,7 @@ def resume(run: RunId, quiet: Quiet = False, *, common: Common) -> None:
         line = f"Run {name} had already finished."
         if app.begun:
             line = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
-        show(common.output, {**document, **more}, f"{line}\n{details}" if details else line)
+        fields, checked = verification_result(outcome) if app.begun else ({}, "")
+        show(common.output, {**document, **more, **fields}, "\n".join(filter(None, (line, details, checked))))
     if code:
         raise typer.Exit(code)

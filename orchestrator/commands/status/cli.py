@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
+from msgspec.structs import replace
 
 from orchestrator.cli.context import application, sink
 from orchestrator.cli.declare import command
@@ -14,13 +15,16 @@ from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import PATIENCE_S, Common
 from orchestrator.cli.output import OutputFailed, say, show
 from orchestrator.cli.roll_settings import roll_settings
+from orchestrator.cluster.connection import Connection
 from orchestrator.commands.status import attention, metrics
 from orchestrator.commands.status import command as surveys
 from orchestrator.commands.status import output as tables
 from orchestrator.commands.status.fleet import show_fleet
+from orchestrator.commands.status.schema import ClusterStatus
 from orchestrator.commands.status.wait import wait_until_clear
 from orchestrator.kube.durations import duration
 from orchestrator.paths import replace_file
+from orchestrator.text import names
 
 _MONITORING = "CI and monitoring"
 
@@ -42,6 +46,10 @@ Hosts = Annotated[
     bool,
     typer.Option("--hosts", help="Also check each host for pending reboots, unfinished work and stray etcd members."),
 ]
+Probe = Annotated[
+    bool,
+    typer.Option("--probe", help="Also try each node with a temporary pod: its start, the network, DNS and Services."),
+]
 
 #: The exit code of `status --check` if something needs attention.
 FAILED = 20
@@ -54,13 +62,18 @@ FAILED = 20
     "orchestrator status --contexts staging,prod",
     "orchestrator status --metrics-file /var/lib/node_exporter/status.prom",
     ssh=True,
-    exits={0: "The cluster was read", 11: None, FAILED: "With --check or --wait: something needs attention"},
+    exits={
+        0: "The cluster was read",
+        11: None,
+        FAILED: "With --check or --wait: something needs attention. With --probe: a probe failed",
+    },
 )
 def status(
     everything: All = False,
     check: Check = False,
     wait: Wait = None,
     hosts: Hosts = False,
+    probe: Probe = False,
     metrics_file: MetricsFile = None,
     *,
     several: FleetFlags,
@@ -75,7 +88,7 @@ def status(
     control plane nodes.
     """
     if several.given:
-        refuse_with_fleet("--wait", "--hosts", "--all", "--metrics-file")
+        refuse_with_fleet("--wait", "--hosts", "--probe", "--all", "--metrics-file")
         show_fleet(several.clusters(common), common, check=check)
         return
     if metrics_file:
@@ -94,14 +107,33 @@ def status(
     if metrics_file:
         _write_metrics(metrics_file, metrics.render(cluster))
     text = tables.status(cluster, verbose=common.verbose, everything=everything, wide=common.wide)
-    show(common.output, tables.cluster_status(cluster), text)
-    if not check and wait is None:
-        return
-    if hint := attention.hint(cluster):
-        say(f"hint: {hint}")
-    if why := attention.summary(cluster.seen):
-        say(f"needs attention: {why}")
+    document = tables.cluster_status(cluster)
+    if probe:
+        document, text = _with_probes(app, document, text)
+    show(common.output, document, text)
+    _exit_on_problems(cluster, document, check=check or wait is not None)
+
+
+def _exit_on_problems(cluster: surveys.StatusReport, document: ClusterStatus, *, check: bool) -> None:
+    problems = []
+    if failed := [each.node for each in document.probes if each.problem]:
+        problems.append(f"the probe failed on {names(failed)}")
+    if check:
+        if hint := attention.hint(cluster):
+            say(f"hint: {hint}")
+        problems.append(attention.summary(cluster.seen))
+    if any(problems):
+        say(f"needs attention: {'; '.join(filter(None, problems))}")
         raise typer.Exit(FAILED)
+
+
+def _with_probes(app: Connection, document: ClusterStatus, text: str) -> tuple[ClusterStatus, str]:
+    from orchestrator.commands.status import probe  # noqa: PLC0415  slow to import
+
+    results = probe.probe_nodes(app)
+    if any(result.failed for result in results.values()):
+        text = text.replace(tables.ALL_CLEAR, "The API reports no problems.")
+    return replace(document, probes=probe.probe_shapes(results)), "\n".join([text, "", *probe.probe_lines(results)])
 
 
 def _write_metrics(path: Path, text: str) -> None:

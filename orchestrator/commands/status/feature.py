@@ -1,5 +1,7 @@
 """`status`."""
 
+from dataclasses import replace
+
 from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
@@ -7,6 +9,7 @@ _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbu
 #: Without a namespace, so that `status` needs only one role.
 _LOCK = need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True)
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
+_PROBE = tuple(replace(rule, flag="--probe") for rule in need.PROBE)
 _KUBEADM = need.rules("", "configmaps", "get", name="kubeadm-config", optional=True)
 
 
@@ -15,6 +18,6 @@ FEATURE = Feature(
         Command("status", "Show a summary of the cluster, and what needs attention", "commands.status.cli:status"),
     ),
     permissions={
-        "status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK, *_API_SERVERS, *_KUBEADM)
+        "status": (*need.FINDING, *_PODS, *need.EVENTS, *need.STORAGE_CHECKS, *_LOCK, *_API_SERVERS, *_KUBEADM, *_PROBE)
     },
 )

@@ -42,6 +42,7 @@ SENTENCE = 120
 
 
 # ---- status ---------------------------------------------------------------------------------------------------
+ALL_CLEAR = "Nothing needs attention."
 
 
 def status(result: StatusReport, *, verbose: bool = False, everything: bool = False, wide: bool = False) -> str:
@@ -61,7 +62,7 @@ def status(result: StatusReport, *, verbose: bool = False, everything: bool = Fa
         footer = f"For etcd's version, endpoints and certificates: {suggest.orchestrator('etcd status')}"
     lines = _summary_lines(result)
     if not attention and not result.unfinished:
-        lines += ["", "Nothing needs attention."]
+        lines += ["", ALL_CLEAR]
     for title, section in sections.items():
         if section:
             lines += ["", title, *section]

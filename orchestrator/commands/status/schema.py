@@ -245,6 +245,16 @@ class ClusterStatus(Document):
     outdated_kube_proxy: str | None = None  # The version of kube-proxy, if it is older than the control plane.
     outdated_core_dns: str | None = None  # The version of CoreDNS, if kubeadm would deploy a newer one.
     empty: bool = False  # The API server that answered has no workloads and no control plane nodes, as on a new etcd.
+    probes: list[ProbeShape] = []  # Only with `--probe`.
+
+
+class ProbeShape(Shape):
+    """What a new pod could do on one node."""
+
+    node: str  # The name of the node.
+    passed: list[str]  # The checks that passed, such as `pod start` or `DNS`.
+    problem: str  # The first failure. Empty without one.
+    not_checked: str  # Why other checks could not run. Empty if all ran.
 
 
 class FleetStatusRow(FleetRow):

@@ -47,6 +47,8 @@ def upgrade_options(
     only_for_finish = {
         "--nodes": options.nodes,
         "a node name": selection.nodes,
+        "--canary": options.canary,
+        "--soak": options.soak_s,
         "--selector": selection.selector,
         "--skip-node": selection.skip_nodes,
         "--os-packages" if flags.os_packages else "--reboot": options.hosts,
@@ -103,6 +105,8 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         strategy=flags.strategy,
         workers=workers_mode(flags.workers),
         max_unavailable=flags.max_unavailable,
+        canary=flags.canary,
+        soak_s=duration(flags.soak, "--soak"),
         flags=drain_params(drains),
         drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,
         pause_after=flags.pause_after,

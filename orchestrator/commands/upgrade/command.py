@@ -51,6 +51,7 @@ from orchestrator.maintenance.rolling.machines import version_suffix
 from orchestrator.maintenance.system.command import HostWork, check_hosts, read_work, resolve_strategy
 from orchestrator.maintenance.system.options import RebootPolicy
 from orchestrator.maintenance.system.plan import HostTask
+from orchestrator.maintenance.verification.earlier_runs import unfinished_run
 from orchestrator.output.text import count
 
 ConfirmKey = Callable[[str], bool]
@@ -101,7 +102,9 @@ def prepare(
     # First, because other work on the hosts would change what the checks read.
     ready = check_hosts(app, selected, options.accept, say, rebooting=selected if reboots else (), all_answer=False)
     at_once = len(selected) if options.strategy == "all-at-once" else options.max_unavailable
-    options = replace(options, safeguards=read_safeguards(reader, options.settings, nodes, max_unavailable=at_once))
+    unfinished = unfinished_run("upgrade", app.session.server)
+    safeguards = read_safeguards(reader, options.settings, nodes, max_unavailable=at_once, unfinished=unfinished)
+    options = replace(options, safeguards=safeguards)
     say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
     found = services.recognise(app, survey, with_files=bool(options.files))

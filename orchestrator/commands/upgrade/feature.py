@@ -1,6 +1,6 @@
 """`upgrade`."""
 
-from orchestrator.features import Command, Feature, Run
+from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
@@ -23,6 +23,7 @@ FEATURE = Feature(
     },
     runs={
         "upgrade": Run(
+            verification=Verification.EACH_NODE,
             undo="maintenance.machines.replace.plan:undo",
             maintenance=True,
             knows_all_nodes=True,
@@ -30,6 +31,7 @@ FEATURE = Feature(
             result="commands.upgrade.cli:after_resume",
         ),
         "rollback": Run(
+            verification=Verification.AFTER_A_REPAIR,
             undo="commands.upgrade.rollback.undo:undo",
             undoes_hosts=True,
             maintenance=True,

@@ -4,15 +4,26 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.kube.versions import Stage, Version
+from orchestrator.maintenance.health.steps import NoteBaseline
 from orchestrator.maintenance.rolling.plan import MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import PauseRun
 
 Steps = list[Step[Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerBatch:
+    """Workers that are upgraded at the same time."""
+
+    nodes: Sequence[str]
+    following: Sequence[str]  # the next batch, if it may be prepared meanwhile
+    soaking: Sequence[str] = ()  # the canaries, if this is their last batch and others follow
 
 
 class UpgradeMethod(ABC):
@@ -54,6 +65,29 @@ class UpgradeMethod(ABC):
     @abstractmethod
     def end(self, path: Sequence[Stage]) -> None:
         """Add what comes after the last version."""
+
+    def batches(self, workers: Sequence[str]) -> list[WorkerBatch]:
+        """Split workers into batches of `--max-unavailable`. The canaries have batches of their own."""
+        size, canary = self.options.max_unavailable, self.options.canary
+        batches: list[WorkerBatch] = []
+        for group in (workers[:canary], workers[canary:]):
+            if batches and group:
+                batches[-1] = replace(batches[-1], soaking=workers[:canary])
+            for first in range(0, len(group), size):
+                end = first + size
+                batches.append(WorkerBatch(group[first:end], following=group[end : end + size]))
+        return batches
+
+    def soak(self, canaries: Sequence[str]) -> None:
+        """Add the soak of the canaries, if the user asked for one."""
+        if canaries and self.options.soak_s:
+            self.build.wave(*([self.steps.soak(node)] for node in canaries))
+
+    def soak_control_plane(self) -> None:
+        """Add a soak before the first worker, while the control plane can still be rolled back."""
+        upgraded = [host for host in self.steps.control_planes if self.build.latest(host, NoteBaseline.Params)]
+        if upgraded and self.options.soak_s:
+            self.build.wave([self.steps.soak_control_plane(upgraded[0])])
 
     def pause(self, after: str, node: str) -> None:
         """Add the pause that the user asked for, if this is its stage and the plan has none yet."""

@@ -12,15 +12,17 @@ from orchestrator.kube.versions import Stage
 def upgrade(method: UpgradeMethod, path: Sequence[Stage]) -> Plan:
     """Plan each version of the path: first the control plane, then the workers, `--max-unavailable` at a time."""
     # Nothing may ever be newer than an API server. Source: "Version Skew Policy", supported component upgrade order.
-    size = method.options.max_unavailable
     method.begin(path)
     for stage in path:
         workers = method.workers_behind(stage.to) if stage.workers else []
+        batches = method.batches(workers)
         method.prepare(stage.to, workers)
-        method.upgrade_control_plane(stage.to, first_workers=workers[:size])
-        while workers:
-            batch, workers = workers[:size], workers[size:]
-            method.upgrade_workers(stage.to, batch, next_workers=workers[:size])
-            method.pause("first-worker", batch[0])
+        method.upgrade_control_plane(stage.to, first_workers=batches[0].nodes if batches else [])
+        if batches:
+            method.soak_control_plane()
+        for batch in batches:
+            method.upgrade_workers(stage.to, batch.nodes, next_workers=batch.following)
+            method.pause("first-worker", batch.nodes[0])
+            method.soak(batch.soaking)
     method.end(path)
     return method.build.plan("upgrade", method.title(path))

@@ -12,6 +12,7 @@ from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot
 from orchestrator.maintenance.edits import patches
 from orchestrator.maintenance.edits.steps import VerifyEdits
+from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
@@ -54,6 +55,7 @@ def _achievement(run: Contents, cluster: str) -> str:
     if _upgrades_only_addons(run):
         return f"Upgraded the add-ons of {cluster} to {to}"
     nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
+    nodes -= set(noted_nodes(run.previous, DELETED))
     origin = f" from {before}" if before and before != to else ""
     return f"Upgraded {count(len(nodes), 'node')} of {cluster}{origin} to {to}"
 

@@ -30,8 +30,9 @@ from orchestrator.maintenance.findings import (
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration, restarts_api
 from orchestrator.maintenance.system import output as systems
+from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.output.text import count, wrapped
-from orchestrator.text import names
+from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
@@ -146,6 +147,9 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
     lines += _labelled("Workload downtime", _workload_downtime(upgrade.findings))
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
+    if soaks := list(upgrade.plan.steps_of(Soak.Params)):
+        after = dict.fromkeys(step.node if "node" in step.params.checks else "the control plane" for step in soaks)
+        lines += _labelled("Soak", f"{elapsed(soaks[0].params.soak_s)} after {names(list(after))}")
     if upgrade.addons:
         lines += _labelled("Add-ons", f"upgraded from {upgrade.addons.listed}")
     if kept := _kept_edits(upgrade.plan):

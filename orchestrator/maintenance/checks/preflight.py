@@ -10,6 +10,7 @@ from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 STORAGE_DEGRADED, UNAVAILABLE, FAILING = "StorageDegraded", "HealthCheckUnavailable", "HealthCheckFailing"
+BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
 
 
 def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:

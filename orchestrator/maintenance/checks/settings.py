@@ -19,15 +19,19 @@ BUILTIN = Path(__file__).with_name("builtin.yaml")
 #: A playbook passes its settings to its commands in this variable, as JSON. It is not meant for users.
 FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
 CHECKS = "health-checks"
-_DURATIONS = {
+_SCALARS = {
     "health-timeout": CheckKey(
         "timeout_s", "duration", "", "How long to wait for the health checks; 0 means no limit."
     ),
     "load-balancer-delay": CheckKey(
         "balancer_delay_s", "duration", "", "How long load balancers need to remove or add a node; 0 sets no label."
     ),
+    "recovery-timeout": CheckKey(
+        "recovery_timeout_s", "duration", "", "How long nodes and workloads may take to recover; 0 means no limit."
+    ),
+    "probe-pods": CheckKey("probe_pods", "boolean", "", "Whether runs try nodes with a temporary pod and Service."),
 }
-KEYS = (CHECKS, *_DURATIONS)
+KEYS = (CHECKS, *_SCALARS)
 
 
 class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -36,14 +40,14 @@ class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
     checks: tuple[HealthCheck, ...] = ()
     timeout_s: float | None = None
     balancer_delay_s: float | None = None
+    recovery_timeout_s: float | None = None
+    probe_pods: bool | None = None
 
     def overridden_by(self, other: RollSettings) -> RollSettings:
         """Return the settings of both. A check of `other` replaces the one with the same name."""
-        return RollSettings(
-            tuple({check.name: check for check in (*self.checks, *other.checks)}.values()),
-            self.timeout_s if other.timeout_s is None else other.timeout_s,
-            self.balancer_delay_s if other.balancer_delay_s is None else other.balancer_delay_s,
-        )
+        values = {name: value for name, value in msgspec.structs.asdict(other).items() if value is not None}
+        values["checks"] = tuple({check.name: check for check in (*self.checks, *other.checks)}.values())
+        return msgspec.structs.replace(self, **values)
 
     @property
     def enabled_checks(self) -> tuple[HealthCheck, ...]:
@@ -58,9 +62,9 @@ def read(
     pairs = root.value if isinstance(root, yaml.MappingNode) else ()
     nodes = {str(key.value).strip(): value for key, value in pairs}
     reader = CheckReader(path, text)
-    durations = {key.field: reader.value(name, key, nodes[name]) for name, key in _DURATIONS.items() if name in nodes}
+    scalars = {key.field: reader.value(name, key, nodes[name]) for name, key in _SCALARS.items() if name in nodes}
     checks = reader.checks(nodes[CHECKS]) if CHECKS in nodes else ()
-    return RollSettings(checks, **durations), reader.mistakes
+    return RollSettings(checks, **scalars), reader.mistakes
 
 
 @cache
@@ -69,10 +73,11 @@ def defaults() -> RollSettings:
     root, _ = compose(BUILTIN.read_text(encoding="utf-8"))
     found, _ = read(root, BUILTIN)
     checks = tuple(msgspec.structs.replace(check, source="built in") for check in found.checks)
-    return RollSettings(checks, timeout_s=3600.0, balancer_delay_s=30.0)
+    return RollSettings(checks, timeout_s=3600.0, balancer_delay_s=30.0, recovery_timeout_s=600.0, probe_pods=True)
 
 
 def schema() -> Mapping[str, Any]:
     """Return the JSON Schema of each key."""
-    durations = {name: {"type": ["string", "number"], "description": key.about} for name, key in _DURATIONS.items()}
-    return {CHECKS: file.schema(), **durations}
+    types = {"duration": ["string", "number"], "boolean": "boolean"}
+    scalars = {name: {"type": types[key.type], "description": key.about} for name, key in _SCALARS.items()}
+    return {CHECKS: file.schema(), **scalars}

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from orchestrator.kube.model import PROBE_LABEL
 from orchestrator.kube.workloads import of_daemon_set
 from orchestrator.maintenance.eviction.budgets import permanent_blocker
 
@@ -106,7 +107,7 @@ def judge(
         (notes if rules.force else refusals).append(orphan)
     if pod.mirror and not refusals:
         return PodVerdict(pod, PodAction.LEAVE, (MIRROR,))
-    if not pod.finished:
+    if not pod.finished and PROBE_LABEL not in pod.labels:
         checks = (
             (pod.empty_dir, rules.delete_emptydir_data, EMPTY_DIR_LOST, EMPTY_DIR),
             (pod.controller is None and pod.move is None, rules.force, NO_CONTROLLER_LOST, NO_CONTROLLER),

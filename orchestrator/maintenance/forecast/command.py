@@ -39,6 +39,14 @@ def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     return (output.blocked(forecast),) if any(each.stops for each in forecast.applications) else ()
 
 
+def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
+    """Return the workloads that may find no node after the plan. Only a plan that removes nodes has any."""
+    if not any(stage.removed for stage in stages_of(plan)):
+        return ()
+    applications = _read_and_forecast(app, plan).applications
+    return tuple(each.name for each in applications if each.fate.verdict.rank < Verdict.MOVES.rank)
+
+
 def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     """Report the impact of fencing a node. This never blocks the command, because the node is already down."""
     try:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_watches
@@ -11,6 +13,7 @@ from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
 from orchestrator.kube.causes import why_short
 from orchestrator.kube.model import Workload
+from orchestrator.maintenance.health.excuses import subject_of
 from orchestrator.maintenance.health.reachability import KubeletReach, PodReach
 
 #: Clients of a restarted API server watch again within this time.
@@ -30,6 +33,24 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
     kubelet: KubeletReach | None = None
     pods: PodReach | None = None
     reports_no_access: bool = False  # this is the first node whose kubelet could not be checked
+    workloads: dict[str, str] = {}  # controller of a pod on the node -> the key of its workload
+    revisions: dict[str, str] = {}  # of these workloads
+    covered: dict[str, list[str]] = {}  # PDB -> those of these workloads that it covers
+
+    def without_excused(self, accepted: Collection[str], revisions: Mapping[str, str]) -> Baseline:
+        """Return the baseline without the workloads that were accepted, or that their owners have changed since."""
+        excused = {key for key in self.workloads.values() if subject_of(key) in accepted}
+        excused |= {key for key, revision in revisions.items() if self.revisions.get(key, revision) != revision}
+        if not excused:
+            return self
+        return replace(
+            self,
+            owners={owner: ready for owner, ready in self.owners.items() if self.workloads[owner] not in excused},
+            unready=[*self.unready, *excused],
+            budgets={
+                key: ready for key, ready in (self.budgets or {}).items() if excused.isdisjoint(self.covered[key])
+            },
+        )
 
 
 def waiting_text(err: OrchestratorError) -> list[str]:
@@ -59,14 +80,14 @@ def missing_watches(before: int | None, now: int | None, waited_s: float) -> lis
     return [f"clients are still reconnecting to the API server ({now} of {before} watches)"]
 
 
-def replicated_workloads(reader: ClusterReader) -> dict[str, Workload]:
+def replicated_workloads(workloads: Iterable[Workload]) -> dict[str, Workload]:
     """Return the owners that replace pods one by one."""
-    return {f"{w.kind} {w.namespace}/{w.name}": w for w in reader.workloads() if w.kind not in ("DaemonSet", "Job")}
+    return {f"{w.kind} {w.namespace}/{w.name}": w for w in workloads if w.kind not in ("DaemonSet", "Job")}
 
 
 def ready_pods(reader: ClusterReader) -> dict[str, tuple[int, int, str]]:
     """Return owner -> ready and wanted pods, and why the first owners lack some."""
-    owners = replicated_workloads(reader)
+    owners = replicated_workloads(reader.workloads())
     # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
     short = [key for key, w in owners.items() if w.kind != "Deployment" and w.wanted and w.ready < w.wanted]
     whys = {key: why_short(reader, owners[key]) for key in short[:MOST_EXPLAINED]}

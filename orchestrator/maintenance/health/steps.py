@@ -6,6 +6,7 @@ A kubelet that starts for the first time with a new minor version restarts all s
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -39,6 +40,7 @@ from orchestrator.maintenance.health.conditions import (
     conditions,
 )
 from orchestrator.maintenance.health.etcd import find_absent_members
+from orchestrator.maintenance.health.excuses import accepted_in, revisions, workload_key
 from orchestrator.maintenance.health.reachability import (
     KubeletReach,
     PodConnections,
@@ -51,8 +53,11 @@ from orchestrator.text import elapsed
 
 #: Between two checks.
 PAUSE_S = 1.0
+#: A check that has waited this long looks whether the owners of workloads have changed them.
+EXCUSE_AFTER_S = 5.0
 #: How many problems a message lists.
 MOST_PROBLEMS = 5
+_ABOUT_THE_NODE = ("daemons", "kubelet", "pods")
 KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
 
 
@@ -77,12 +82,22 @@ class NoteBaseline(RunOnce):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Baseline:
         pods = reader.pods_on(step.node).pods
-        owners = {f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}" for pod in pods if pod.controller}
+        owner_of = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
+        listed = reader.workloads()
+        keys = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in listed}
+        workloads = {owner: keys.get(owner, owner) for owner in owner_of.values()}
+        budgets = [budget for budget in reader.budgets() if any(budget.covers(pod) for pod in pods)]
         kubelet, reachable_pods = self._read_reached(reader, step)
         return Baseline(
-            owners={key: each.ready for key, each in compare.replicated_workloads(reader).items() if key in owners},
+            owners={key: each.ready for key, each in compare.replicated_workloads(listed).items() if key in workloads},
+            workloads=workloads,
+            revisions={key: revision for key, revision in revisions(listed).items() if key in workloads.values()},
             unready=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
-            budgets={key: healthy for key, (healthy, _) in compare.read_budgets(reader).items()},
+            budgets={budget.key: budget.healthy for budget in budgets},
+            covered={
+                budget.key: sorted({workloads[owner_of[p.key]] for p in pods if p.controller and budget.covers(p)})
+                for budget in budgets
+            },
             watches=compare.count_watches(reader, step.params.control_planes),
             members=_absent_elsewhere(reader, step),
             kubelet=kubelet,
@@ -146,6 +161,7 @@ class HealthGate(Wait):
     class Facts(StepFacts, frozen=True, kw_only=True):
         wrong: list[str] = []  # what is wrong, whatever the baseline was
         observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
+        revisions: dict[str, str] = {}  # of all workloads; only read once the check has had to wait
         well_s: float = 0.0  # for how long nothing was wrong
         waited_s: float = 0.0
         old_problems: OldProblems = msgspec.field(default_factory=OldProblems)
@@ -181,8 +197,10 @@ class HealthGate(Wait):
         checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
         answers = run_all(checks, lambda name: _problems(checks[name]))
         problems = [*_crashes(reader, step, answers), *(text for found in answers.values() for text in found)]
-        observed = {}
+        observed, current = {}, {}
         try:
+            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= EXCUSE_AFTER_S:
+                current = revisions(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
                     observed[name] = condition.comparison.read(reader, scope)
@@ -195,7 +213,9 @@ class HealthGate(Wait):
             well_s = now - self._healthy_since.get(step.id, now)
             waited_s = now - self._waiting_since.get(step.id, now)
         old = self._watch.old_problems(step.id)
-        return self.Facts(wrong=problems, observed=observed, well_s=well_s, waited_s=waited_s, old_problems=old)
+        return self.Facts(
+            wrong=problems, observed=observed, revisions=current, well_s=well_s, waited_s=waited_s, old_problems=old
+        )
 
     def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
         """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
@@ -203,6 +223,13 @@ class HealthGate(Wait):
         if not previous:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
         baseline = recorded(previous, step.params.noted, Baseline) or Baseline()
+        accepted = accepted_in(previous)
+        baseline = baseline.without_excused(accepted, facts.revisions)
+        # A control plane node always has to work, because the next one could cost etcd its quorum.
+        if step.node in accepted and step.node not in step.params.control_planes:
+            others = {name: seen for name, seen in facts.observed.items() if name not in _ABOUT_THE_NODE}
+            wrong = [text for text in facts.wrong if not text.startswith(f"{step.node} ")]
+            facts = msgspec.structs.replace(facts, observed=others, wrong=wrong)
         problems = list(facts.wrong)
         for name, condition in self._conditions.items():
             if condition.comparison and name in facts.observed:

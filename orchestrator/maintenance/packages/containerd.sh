@@ -5,6 +5,5 @@
 containerd_dump() {
   if [ -f "$containerd_config" ]; then containerd --config "$containerd_config" config dump; else containerd config dump; fi
 } 2> /dev/null
-containerd_setting() {
-  containerd_dump | grep -E "^ *$1 = ['\"][^'\"]" | sed -E "s/^[^'\"]*.([^'\"]*).*/\1/; 1q"
-}
+first_setting() { grep -E "^ *$1 = ['\"][^'\"]" | sed -E "s/^[^'\"]*.([^'\"]*).*/\1/; 1q"; }
+containerd_setting() { containerd_dump | first_setting "$1"; }

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.journal import Contents
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.checks import preflight
@@ -14,14 +15,21 @@ from orchestrator.maintenance.checks.model import check_names
 from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.rolling.safeguards import Safeguards
+from orchestrator.maintenance.verification.earlier_runs import broken_since
 
 
 def read_safeguards(
-    reader: ClusterReader, settings: RollSettings, nodes: Iterable[Node], *, max_unavailable: int = 1
+    reader: ClusterReader,
+    settings: RollSettings,
+    nodes: Iterable[Node],
+    *,
+    max_unavailable: int = 1,
+    unfinished: Contents | None = None,
 ) -> Safeguards:
     """Run the health checks once, and look for load balancers and attached volumes. Nothing is changed.
 
-    Raise BadUsage, with the check's line, if the cluster does not know its resource type.
+    Raise BadUsage, with the check's line, if the cluster does not know its resource type. `unfinished` is an earlier
+    run of the same command.
     """
     results = first_results(reader, settings.enabled_checks)
     if mistakes := [f"{each.check.source}: {each.error}" for each in results if each.mistaken]:
@@ -29,6 +37,8 @@ def read_safeguards(
         remedy += f"\nto list the types: {suggest.kubectl('api-resources')}"
         raise BadUsage("\n".join(mistakes), remedy=remedy)
     checks, findings = preflight.required_checks(results), list(preflight.findings(results))
+    if unfinished:
+        findings += broken_since(unfinished, results)
     if max_unavailable > 1 and (storage := [check for check in checks if check.storage]):
         text = f"up to {max_unavailable} nodes go down at once, and may hold all replicas of a volume"
         remedy = f"unless the replicas ({check_names(storage)}) allow that, take down one node at a time"

@@ -69,6 +69,8 @@ def estimated_duration(plan: Plan, took: Durations) -> str:
     """Estimate the duration from earlier runs, or else from typical times."""
 
     def step_s(step: Step[Any]) -> float:
+        if step.action == "cluster.soak":
+            return float(step.params.soak_s)
         if (last_s := last_duration(step, plan, took)) is not None:
             return last_s
         if step.action == "kubeadm.upgrade" and restarts_api(step):

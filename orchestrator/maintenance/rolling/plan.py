@@ -20,6 +20,7 @@ from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
 from orchestrator.maintenance.rolling.volume_steps import DETACH_S, VOLUMES_ATTACHED, AwaitDetach
+from orchestrator.maintenance.verification.soak_steps import Soak
 
 #: Timeouts in seconds.
 REBOOT_S = 1200.0
@@ -39,6 +40,8 @@ class MaintenanceOptions:
     flags: DrainParams  # the parameters of drains
     drain_timeout_s: float | None
     max_unavailable: int = 1  # workers out of service at once
+    canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`
+    soak_s: float = 0.0
     nodes: tuple[str, ...] = ()  # the selected nodes; for upgrades, () means all
     strategy: str = "rolling"  # for workers; one of `STRATEGIES`
     machines: Machines = NO_MACHINES  # for the strategy `replace`
@@ -150,6 +153,29 @@ class MaintenanceSteps:
             **more,
         )
         return self.build.step(node, params, self.options.gate_s, f":{name}")
+
+    def soak(self, node: str, *, replaces: str = "") -> Step[Soak.Params]:
+        """Watch a canary and the whole cluster for the soak time. The canary may have replaced another node."""
+        return self._soak(node, ("node", "kubelet", "pods"), self.build.latest(replaces or node, NoteBaseline.Params))
+
+    def soak_control_plane(self, host: str) -> Step[Soak.Params]:
+        """Watch the whole cluster before its first worker is upgraded. The host need not be a node."""
+        return self._soak(host, (), self.build.latest(host, NoteBaseline.Params))
+
+    def _soak(self, node: str, checks: tuple[str, ...], noted: str) -> Step[Soak.Params]:
+        custom, soak_s = self.options.safeguards.checks, self.options.soak_s
+        if node in self.control_planes:
+            checks += ("components", "api", "etcd") if checks else ("api",)
+        params = Soak.Params(
+            checks=(*checks, CUSTOM) if custom else checks,
+            custom=custom,
+            version="",
+            control_planes=self.control_planes,
+            lasts_s=0.0,
+            noted=noted,
+            soak_s=soak_s,
+        )
+        return self.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer
 
     def node_checks(self, node: str) -> tuple[str, ...]:
         """Return the health checks that follow the work on a node."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.checks.model import HealthCheck, check_names
-from orchestrator.maintenance.checks.preflight import STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.checks.preflight import BROKEN_SINCE_EARLIER_RUN, STORAGE_DEGRADED, UNAVAILABLE
 from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers
 from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.findings import Finding, Severity
@@ -15,7 +15,7 @@ from orchestrator.maintenance.rolling.volume_steps import VOLUMES_ATTACHED
 from orchestrator.text import elapsed
 
 #: The names for `--accept`.
-ACCEPTABLE = (STORAGE_DEGRADED, UNAVAILABLE, VOLUMES_ATTACHED)
+ACCEPTABLE = (STORAGE_DEGRADED, UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN, VOLUMES_ATTACHED)
 
 
 @dataclass(frozen=True, slots=True)

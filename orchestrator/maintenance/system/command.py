@@ -45,8 +45,16 @@ from orchestrator.maintenance.system.host_command import HostCommand, has_versio
 from orchestrator.maintenance.system.options import HostOptions, RebootPolicy, SystemOptions
 from orchestrator.maintenance.system.package_steps import InstallUpdates, read_updates
 from orchestrator.maintenance.system.plan import HostTask, NewWorkers
-from orchestrator.maintenance.system.readiness import BUSY_WAIT_S, READINESS, TRANSIENT, cluster_findings, host_findings
+from orchestrator.maintenance.system.readiness import (
+    BUSY_WAIT_S,
+    READINESS,
+    TRANSIENT,
+    automatic_updates,
+    cluster_findings,
+    host_findings,
+)
 from orchestrator.maintenance.system.servers import only_servers, quorum_findings
+from orchestrator.maintenance.verification.earlier_runs import unfinished_run
 from orchestrator.text import names
 
 Options = TypeVar("Options", bound=MaintenanceOptions)
@@ -110,7 +118,10 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     if new:
         work = replace(work, replaced={one.old: one.new.name for one in new.replacements})
     at_once = min(workers, options.max_unavailable)
-    safeguards = read_safeguards(reader, options.settings, nodes.values(), max_unavailable=at_once)
+    unfinished = unfinished_run(options.kind, app.session.server)
+    safeguards = read_safeguards(
+        reader, options.settings, nodes.values(), max_unavailable=at_once, unfinished=unfinished
+    )
     address = None
     if len(control_planes) > 1 and any(target.control_plane and not target.idle for target in work.targets):
         address = find_address(reader, control_planes, app.session.server)
@@ -218,6 +229,7 @@ def check_hosts(
             raise merge_errors(errors)
         nodes = {node.name: node for node in app.reader.nodes()}
         found = [*cluster_findings(nodes.values(), app.reader.workloads(), app.clock.wall())]
+        found += automatic_updates({each.item: each.value or "" for each in outcomes})
         for each in outcomes:
             found += host_findings(nodes[each.item], each.value or "", reboots=each.item in rebooting)
         busy = [f"{f.where}: {f.text}" for f in found if f.check in TRANSIENT and f.check not in accept]

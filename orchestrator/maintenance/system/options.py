@@ -43,6 +43,4 @@ class SystemOptions(MaintenanceOptions):
     kind: str = "os-upgrade"  # or `reboot`, or `node-run`
     reason: str = "operating system updates"  # recorded on the cordons
     hosts: HostOptions = HostOptions()
-    canary: int = 0  # how many nodes go first; the rest follow once the cluster has been healthy for `soak_s`
-    soak_s: float = 0.0
     files: tuple[str, ...] = ()  # where to find the binaries for new workers

@@ -14,9 +14,6 @@ import msgspec
 
 from orchestrator.engine.plan import PlanBuilder, Previous
 from orchestrator.maintenance.drain import plan as cordons
-from orchestrator.maintenance.health.conditions import CUSTOM
-from orchestrator.maintenance.health.soak_steps import Soak
-from orchestrator.maintenance.health.steps import NoteBaseline
 from orchestrator.maintenance.machines.add.plan import place_of
 from orchestrator.maintenance.machines.replace.plan import replace_batch
 from orchestrator.maintenance.rolling.plan import GATE_S, PATCH_S, MaintenanceSteps
@@ -108,7 +105,7 @@ def system(
     maintain(steps, first, last, new)
     if first and others and options.soak_s:
         replaced = {one.old: one.new.name for one in new.replacements} if new else {}
-        soaks = ([_soak(steps, host.name, replaced.get(host.name, host.name), options.soak_s)] for host in first)
+        soaks = ([steps.soak(replaced.get(host.name, host.name), replaces=host.name)] for host in first)
         steps.build.wave(*soaks)
     maintain(steps, others, last, new)
     what = order[0].name if len(order) == 1 else f"{len(order)} nodes"
@@ -142,7 +139,8 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
     """Add workers in batches, and control plane nodes one by one. `last` is the last node that is drained.
 
     While workers are out of service, the next nodes install their updates. While a control plane node is out of
-    service they wait, because etcd may need all of the other members. They also wait for their hook.
+    service they wait, because etcd may need all of the other members. They also wait for their hook, and for the
+    first batch, so that a bad update reaches no other node.
     """
     done, size = 0, steps.options.max_unavailable
     while group := _next(steps, hosts[done : done + size]):
@@ -151,7 +149,8 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
             batch = [one for host in group for one in new.replacements if one.old == host.name]
             replace_batch(steps, batch, new.machines, new.request, partial(_update_machine, steps, new))
         else:
-            waits = group[0].control_plane or steps.options.hooks.before
+            is_first = done == len(group)
+            waits = is_first or group[0].control_plane or steps.options.hooks.before
             following = () if waits else _next(steps, hosts[done : done + size])
             nodes = (_node(steps, host, last) for host in group)
             steps.build.wave(*nodes, *(install_in_service(steps, host) for host in following))
@@ -262,21 +261,6 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
         yield build.step(
             machine.name, Reboot.Params(bare=True, only_if=check.id, **place), steps.options.reboot_timeout_s
         )
-
-
-def _soak(steps: MaintenanceSteps, old: str, node: str, soak_s: float) -> Step[Soak.Params]:
-    """Wait until the cluster has been healthy for this time, with `node`, which may have replaced `old`."""
-    custom = steps.options.safeguards.checks
-    params = Soak.Params(
-        checks=(*steps.node_checks(node), "owners", "budgets", *([CUSTOM] if custom else [])),
-        custom=custom,
-        version="",
-        control_planes=steps.control_planes,
-        lasts_s=0.0,
-        noted=steps.build.latest(old, NoteBaseline.Params),
-        soak_s=soak_s,
-    )
-    return steps.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer
 
 
 def undo_command(run: str, plan: Plan, previous: Previous) -> Plan:

@@ -164,6 +164,17 @@ def _package_job_hint(what: str) -> str:
     return f"wait for it to finish. To keep it from starting again: systemctl stop {timer}"
 
 
+def automatic_updates(answers: Mapping[str, str]) -> Iterator[Finding]:
+    """Warn once about all hosts that install updates on their own. `answers` has each host's output of `READINESS`."""
+    timers = {node: sections(answer).text("update-timers").split() for node, answer in answers.items()}
+    if hosts := [node for node in timers if timers[node]]:
+        units = " ".join(sorted({unit for node in hosts for unit in timers[node]}))
+        text = f"a timer installs updates on {names(hosts, 3)}, so a bad one can reach them all without a health check"
+        remedy = f"schedule updates instead: {suggest.orchestrator('schedule install --help')}"
+        remedy += f"\nthen, on those hosts: systemctl disable --now {units}"
+        yield Finding("AutomaticUpdates", Severity.WARNING, CLUSTER, text, remedy)
+
+
 def cluster_findings(nodes: Iterable[Node], workloads: Iterable[Workload], now: float) -> Iterator[Finding]:
     """Find reboot daemons and people that may also take nodes out of service."""
     known = {node.name for node in nodes}

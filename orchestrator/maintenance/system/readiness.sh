@@ -114,6 +114,18 @@ reboots_itself() {
   fi
 }
 ask reboots reboots_itself
+# Print the active timers that install updates.
+# Source: apt, `apt.systemd.daily`: an interval of 0 turns a job off. dnf-automatic(8): `apply_updates`, and its timers.
+updates_itself() {
+  if command -v unattended-upgrade > /dev/null && ! apt-config dump APT::Periodic::Enable | grep -q '"0"' &&
+    apt-config dump APT::Periodic::Unattended-Upgrade | grep -q '"[1-9a]'; then set -- apt-daily-upgrade.timer; fi
+  if [ -f /etc/dnf/automatic.conf ]; then set -- "$@" dnf-automatic-install.timer; fi
+  if grep -qiE '^apply_updates *= *(yes|true|1|on)' /etc/dnf/automatic.conf; then
+    set -- "$@" dnf-automatic.timer dnf5-automatic.timer
+  fi
+  for timer; do ! systemctl is-active --quiet "$timer" || echo "$timer"; done
+}
+ask update-timers updates_itself
 # Source: systemd, `logind-dbus.c`: `USEC` and `MODE` of a planned shutdown.
 planned() {
   seconds=$(sed -n 's/^USEC=\(.*\)......$/\1/p' /run/systemd/shutdown/scheduled) && [ "$seconds" ] &&

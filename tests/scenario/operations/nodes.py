@@ -138,6 +138,7 @@ OPERATIONS = {
     "undo of a script": Operation(
         "undo {run} --yes", has_no_files_of_a_command, killed(FLASH, after="cordon", first=install_flash)
     ),
+    "undo of a probe": Operation("undo {run} --yes", is_in_service, killed("reboot node-1 --yes", after="probe")),
     "lost node": Operation("node lost node-1 --fenced --yes", is_drained, lose_node, healthy=False),
     "return of a lost node": Operation("node found node-1", is_in_service, bring_lost_node_back),
 }

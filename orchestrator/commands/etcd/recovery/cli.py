@@ -125,7 +125,7 @@ def restore(
     """Restore etcd from a snapshot, on all control plane nodes at once.
 
     Everything written after the snapshot is lost. The API is down during the restore, usually less than a minute. Pods
-    keep running. The restore also works while the API server is down.
+    that are newer than the snapshot are replaced. The restore also works while the API server is down.
 
     The snapshot is verified and tested before anything stops. If a step fails before etcd has started again, the
     restore is undone automatically. The old data is kept, so `orchestrator undo RUN` works until you run

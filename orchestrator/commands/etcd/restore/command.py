@@ -22,6 +22,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.etcd.drill import command as drills
 from orchestrator.commands.etcd.preflight import check as preflight
+from orchestrator.commands.etcd.restore import downtime
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore.encryption import require_decryption
 from orchestrator.commands.etcd.restore.hosts import (
@@ -175,7 +176,8 @@ def prepare(
         plan = planner.restore(
             planes, restored, comparison, revision=revision, source=source, hosts=around, moved=moved, version=version
         )
-        summary = restore_summary(plan, verified, accepted=options.accept, now=app.clock.wall())
+        interrupted = downtime.workload_downtime(reader, verified) if api_answers else downtime.UNKNOWN
+        summary = restore_summary(plan, verified, interrupted, accepted=options.accept, now=app.clock.wall())
         return PreparedPlan(name, plan, (*_warnings(options, source, snapshot, record, everyone), *warnings), summary)
 
 

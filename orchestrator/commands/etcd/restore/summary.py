@@ -12,12 +12,14 @@ from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.storage.records import Record
-from orchestrator.output.text import ago
+from orchestrator.output.text import ago, wrapped
 
 _DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"
 
 
-def restore_summary(plan: Plan, verified: VerifiedSnapshot, *, accepted: Collection[str], now: float) -> str:
+def restore_summary(
+    plan: Plan, verified: VerifiedSnapshot, downtime: str, *, accepted: Collection[str], now: float
+) -> str:
     """Describe a restore: which snapshot, what is lost, and what happens in which order."""
     params = next(plan.steps_of(CompareStates.Params)).params
     if verified.record:
@@ -37,7 +39,8 @@ def restore_summary(plan: Plan, verified: VerifiedSnapshot, *, accepted: Collect
         f"restore etcd from {params.snapshot}",
         f"Taken:     {taken}",
         _DATA_LOSS,
-        "Downtime:  the API, usually less than a minute; pods keep running",
+        "Downtime:  the API, usually less than a minute",
+        *wrapped(f"Workload downtime: {downtime}", 2),
         *_data_directories(plan),
     ]
     return layout(head, steps, accepted)

@@ -21,6 +21,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, Refused
+from orchestrator.maintenance.verification.facts import ClusterHealth
 from orchestrator.paths import replace_file
 
 #: The steps of each cluster in the rollout's journal.
@@ -36,6 +37,7 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     started: bool = False  # its run may exist
     begun: bool = False  # its run was seen, which has ended the soak of the earlier stages
     known: list[str] = []  # what was unhealthy before it started, and has not recovered since
+    baseline: ClusterHealth | None = None  # from before it started; None if an earlier release started it
     refused: str = ""  # why its last start was refused
     finished: bool = False
     run: str = ""

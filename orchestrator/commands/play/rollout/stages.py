@@ -21,6 +21,7 @@ from orchestrator.maintenance.fleet.model import FleetStage
 
 #: While a run is in one of these states, no other one starts.
 FAILURES = (RunState.FAILED, RunState.REFUSED, RunState.STOPPED)
+SECOND_LOOK_S = 30.0
 
 
 @dataclass(slots=True)
@@ -122,7 +123,9 @@ class StageRunner:
         elif closed := self._closed_window(cluster):
             standing.waiting[name] = closed
         elif not record.started:
-            record.known = list(self.sample_health(cluster).problems)
+            sample = self.sample_health(cluster)
+            record.known = list(sample.problems)
+            record.baseline = sample.health
         return name not in standing.waiting and not self._is_held(stage, name, standing)  # the sample takes a while
 
     def _is_held(self, stage: FleetStage, name: str, standing: Standing) -> bool:
@@ -194,11 +197,11 @@ class StageRunner:
             return True
         if self.stop.soft:
             return False
-        samples = run_all((each.name for each in soaking), lambda name: self.sample_health(self.rollout.clusters[name]))
+        samples = run_all((each.name for each in soaking), self._confirmed_sample)
         now = self.clock.wall()
         for name, sample in samples.items():
             record = self._record(name)
-            if why := sample.failure(record.known):
+            if why := sample.failure(record.known, record.baseline):
                 standing.unhealthy[name], record.healthy_since = why, None
             elif record.healthy_since is None:
                 record.healthy_since = now
@@ -208,6 +211,19 @@ class StageRunner:
                 standing.waiting[name] = f"soaks until {datetime.fromtimestamp(end, UTC):%a %Y-%m-%d %H:%M} UTC"
         self._save()
         return not any(name in standing.unhealthy or name in standing.waiting for name in samples)
+
+    def _confirmed_sample(self, name: str) -> HealthSample:
+        """Look twice before a workload restarts a soak that has begun: its pod may only be restarting."""
+        record, cluster = self._record(name), self.rollout.clusters[name]
+        sample = self.sample_health(cluster)
+        if (
+            record.healthy_since is None
+            or sample.failure(record.known, None)
+            or not sample.regressions(record.baseline)
+        ):
+            return sample
+        self.clock.sleep(SECOND_LOOK_S)
+        return self.sample_health(cluster)
 
     def _save(self) -> None:
         self.file.save()

@@ -339,12 +339,13 @@ class KubeadmMethod(UpgradeMethod):
 
     def _replace_workers(self, to: Version) -> None:
         """Replace workers with new machines, `--max-unavailable` at a time."""
-        replacements, size = self.setup.replacements, self.options.max_unavailable
+        replacements = {one.new.name: one for one in self.setup.replacements}
         request = AddRequest(str(to), self.steps.control_planes, accept=self.options.accept)
-        for start in range(0, len(replacements), size):
-            batch = replacements[start : start + size]
-            replace_batch(self.steps, batch, self.options.machines, request)
-            self.pause("first-worker", batch[0].new.name)
+        self.soak_control_plane()
+        for batch in self.batches(list(replacements)):
+            replace_batch(self.steps, [replacements[name] for name in batch.nodes], self.options.machines, request)
+            self.pause("first-worker", batch.nodes[0])
+            self.soak(batch.soaking)
 
 
 def behind(node: UpgradeNode, to: Version) -> bool:

@@ -20,6 +20,7 @@ from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBE
 from orchestrator.maintenance.edits.queries import KUBELET_CONFIG
 from orchestrator.maintenance.edits.settings import KUBELET
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.text import names
 
 #: kubeadm writes this file in each upgrade, and takes removed flags out.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
@@ -27,6 +28,7 @@ KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 KUBELET_MAP = suggest.kubectl("edit configmap kubelet-config -n kube-system")
 KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
+_SELINUX_MOUNT = (1, 37)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 _FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
 #: Section of ClusterConfiguration -> component.
@@ -357,5 +359,21 @@ def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Findin
     return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
 
 
+def selinux(situation: Situation) -> Iterator[Finding]:
+    """Warn once before kubelets on SELinux hosts begin to mount volumes with one label, instead of relabeling them."""
+    # Source: Kubernetes 1.37's urgent upgrade notes, and KEP-1710: the feature gate SELinuxMount is on by default.
+    if situation.target is None or situation.target.line < _SELINUX_MOUNT:
+        return
+    versions = {node.name: parse(node.kubelet_version) for node in situation.nodes}
+    older = {name for name, version in versions.items() if version and version.line < _SELINUX_MOUNT}
+    if hosts := [host.node for host in situation.touched if host.selinux and host.node in older]:
+        text = (
+            f"SELinux is enabled on {names(hosts, 3)}. From 1.37 on, pods with different SELinux labels may fail to "
+            "start if they share a volume"
+        )
+        remedy = "set `securityContext.seLinuxChangePolicy: Recursive` in such pods"
+        yield Finding("SELinuxMount", Severity.WARNING, CLUSTER, text, remedy)
+
+
 #: The checks of this module, for `all_checks`.
-CHECKS = (kubelets, components, proxies, etcd, etcd_data, apis, starts)
+CHECKS = (kubelets, components, proxies, etcd, etcd_data, apis, starts, selinux)

@@ -202,7 +202,7 @@ def test_lasting_problem_stops_the_run_before_the_remaining_nodes(tmp_path):
     assert boots(world) == {"cp-1": 1, "node-1": 2, "node-2": 1}
 
 
-def test_a_resumed_run_continues_the_soak_time(tmp_path):
+def test_a_resumed_run_starts_the_soak_again(tmp_path):
     world = SiteWorld(tmp_path)
     plan = reboots(world, "node-1", "node-2", canary=1, soak_s=900.0)
     stop = Stop()
@@ -215,7 +215,7 @@ def test_a_resumed_run_continues_the_soak_time(tmp_path):
     world.resume()
 
     assert boots(world)["node-2"] == 2
-    assert world.clock.wall() - began < 600
+    assert world.clock.wall() - began > 900
 
 
 # ---- killed anywhere -----------------------------------------------------------------------------------------------

@@ -1,0 +1,45 @@
+"""Give the plan of a command its checks of the whole cluster, and report their result."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cli.output import say
+from orchestrator.cli.roll_settings import roll_settings
+from orchestrator.engine import journal, runs
+from orchestrator.engine.plan import Plan
+from orchestrator.features import Verification
+from orchestrator.maintenance.forecast.command import displaced_workloads
+from orchestrator.maintenance.verification.earlier_runs import inherited_baseline, unfinished_run
+from orchestrator.maintenance.verification.output import verification_lines, verification_of
+from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
+from orchestrator.operations import App
+from orchestrator.output import bodies
+
+
+def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
+    """Return the plan with the checks that the settings ask for."""
+    settings = roll_settings()
+    unfinished = None if mode is Verification.AFTER_A_REPAIR else unfinished_run(plan.kind, app.session.server)
+    earlier = inherited_baseline(unfinished) if unfinished else None
+    if unfinished and earlier and not app.settings.quiet:
+        say(f"What has broken since run {unfinished.run} began still counts.")
+        say(f"To drop that run: {suggest.orchestrator('undo', unfinished.run, '--abandon')}")
+    request = VerificationRequest(
+        mode=mode,
+        timeout_s=settings.recovery_timeout_s or None,
+        probes_enabled=bool(settings.probe_pods),
+        checks=settings.enabled_checks,
+        displaced=displaced_workloads(app, plan),
+        earlier=earlier,
+    )
+    return with_verification(plan, request)
+
+
+def checked(run: str) -> tuple[dict[str, Any], str]:
+    """Return what a finished run has checked: as JSON fields, and as text."""
+    result = verification_of(journal.read(runs.directory(run)))
+    if result is None:
+        return {}, ""
+    return {"verification": bodies.body(result)}, "\n".join(verification_lines(result))

@@ -1,0 +1,55 @@
+"""Find the workloads whose running pods a snapshot does not know.
+
+After the restore, kubelets stop such pods, and Services point to the snapshot's addresses until those are corrected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import ApiError
+from orchestrator.kube.model import Pod
+from orchestrator.kube.workloads import replicated
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.snapshots.contents import ROOT, form_of
+from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.text import names
+
+_PREFIX = f"{ROOT}pods/".encode()
+_MAX_NAMES = 12
+UNKNOWN = "unknown, because pods cannot be listed. Pods that are newer than the snapshot are replaced"
+
+
+def workload_downtime(reader: ClusterReader, snapshot: VerifiedSnapshot) -> str:
+    """Say which workloads a restore interrupts."""
+    try:
+        pods = reader.pods()
+    except ApiError:
+        return UNKNOWN
+    stored = entries(snapshot.path, trailer=snapshot.trailer, prefix=_PREFIX)
+    return describe_downtime(pods, ((entry.key, entry.value) for entry in stored))
+
+
+def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]) -> str:
+    """Compare the running pods with the keys and values of the pods in a snapshot."""
+    serving = {_PREFIX + pod.key.encode(): pod for pod in pods if pod.ready and not pod.mirror}
+    unchanged = {key for key, value in stored if key in serving and _is_same_pod(serving[key], value)}
+    affected = {_workload(pod) for key, pod in serving.items() if key not in unchanged}
+    surviving = {_workload(serving[key]) for key in unchanged}
+    parts = []
+    if down := sorted(affected - surviving):
+        parts.append(f"{names(down, _MAX_NAMES)} (all pods have changed since the snapshot)")
+    if reduced := sorted(affected & surviving):
+        parts.append(f"some failed requests for {names(reduced, _MAX_NAMES)}")
+    return "; ".join(parts) or "none expected; the snapshot has all running pods"
+
+
+def _is_same_pod(pod: Pod, value: bytes) -> bool:
+    """A StatefulSet's pods keep their names, and a reboot changes addresses. Protobuf stores both as plain text."""
+    texts = (pod.uid, *(address for address, _ in pod.endpoints))
+    return form_of(value) == "encrypted" or all(text.encode() in value for text in texts)
+
+
+def _workload(pod: Pod) -> str:
+    return f"{pod.namespace}/{(replicated(pod) or pod.controller or pod).name}"

@@ -1,0 +1,49 @@
+"""`resume --accept`: excuse a node or a workload for the rest of a run."""
+
+from __future__ import annotations
+
+import difflib
+import time
+from collections.abc import Sequence
+
+from orchestrator.accepting import accepted_names, accepted_subjects
+from orchestrator.engine import journal, runs
+from orchestrator.engine.journal import Contents
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.health.excuses import ACCEPTED, UNHEALTHY, AcceptedSubjects, accepted_in, subject_of
+from orchestrator.maintenance.verification.notes import RunBaseline, baseline_of
+
+
+def accept_unhealthy(run: str, values: Sequence[str]) -> None:
+    """Record the subjects of `--accept` in a run, or in the unfinished command of a playbook's run."""
+    accepted_names(values, (), limited=(UNHEALTHY,))
+    subjects = accepted_subjects(values, UNHEALTHY)
+    if not subjects or "" in subjects:
+        remedy = f"write --accept {UNHEALTHY}=NODE, or --accept {UNHEALTHY}=NAMESPACE/NAME"
+        raise BadUsage(f"--accept {UNHEALTHY} needs the name of a node or a workload", remedy=remedy)
+    run = next((each.id for each in runs.listing() if each.playbook == run and each.open), run)
+    known = journal.read(runs.directory(run))
+    if known.ended:
+        return
+    baseline = baseline_of(known.previous)
+    if baseline is None:
+        raise BadUsage(f"run {run} has no health baseline, so there is nothing to accept", remedy="leave out --accept")
+    for subject in subjects:
+        _require_known(subject, known, baseline)
+    with runs.open_journal(run, time.time) as opened:
+        opened.note(
+            ACCEPTED, AcceptedSubjects(subjects=tuple(dict.fromkeys((*accepted_in(opened.previous), *subjects))))
+        )
+
+
+def _require_known(subject: str, run: Contents, baseline: RunBaseline) -> None:
+    """Refuse a misspelled name, which would cost another timeout."""
+    if baseline.health is None:
+        return
+    names = {*baseline.health.nodes, *run.plan.nodes(), *map(subject_of, baseline.health.workloads)}
+    errors = (record for record in journal.records(runs.directory(run.run)) if record["kind"] == "failed")
+    was_suggested = any(f"{UNHEALTHY}={subject}" in error["remedy"].split() for error in errors)
+    if subject not in names and not was_suggested:
+        close = difflib.get_close_matches(subject, names, n=1)
+        remedy = f"did you mean {close[0]}?" if close else "use a node's name, or a workload's NAMESPACE/NAME"
+        raise BadUsage(f'run {run.run} knows no node or workload "{subject}"', remedy=remedy)

@@ -1,0 +1,39 @@
+"""`status --probe`: try nodes with a new pod."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Mapping
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.commands.status.schema import ProbeShape
+from orchestrator.maintenance.probe.facts import BASIC_CHECKS, ProbeResult
+from orchestrator.maintenance.probe.prober import Prober
+from orchestrator.output.text import wrapped
+from orchestrator.text import names
+
+
+def probe_nodes(app: Connection) -> dict[str, ProbeResult]:
+    """Probe all nodes that can take pods. `status` reports the others anyway."""
+    nodes = [node for node in app.writer.nodes() if not node.problems]
+    prober = Prober(app.writer, app.clock, f"status-{secrets.token_hex(8)}")
+    return prober.probe(nodes, {node.name: BASIC_CHECKS for node in nodes})
+
+
+def probe_shapes(results: Mapping[str, ProbeResult]) -> list[ProbeShape]:
+    """Return the results for the JSON document."""
+    return [ProbeShape(node, list(each.passed), each.problem, each.not_checked) for node, each in results.items()]
+
+
+def probe_lines(results: Mapping[str, ProbeResult]) -> Iterator[str]:
+    """Format the results, once for all nodes that share one."""
+    nodes: dict[str, list[str]] = {}
+    for node, result in results.items():
+        parts = [f"passed: {', '.join(result.passed)}"] if result.passed else []
+        if result.not_checked:
+            parts.append(f"not checked: {result.not_checked}")
+        nodes.setdefault(f"FAILED: {result.problem}" if result.failed else "; ".join(parts), []).append(node)
+    yield "PROBE" if results else "PROBE: no node can take pods"
+    for outcome in sorted(nodes):
+        yield f"  {names(nodes[outcome], 3)}"
+        yield from wrapped(f"    {outcome}", 6)

@@ -1,0 +1,74 @@
+"""Create and delete probe pods and their Services. They are in kube-system, next to the DNS servers that they ask."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
+from typing import Any
+
+from orchestrator.decoding import decoder
+from orchestrator.errors import ApiForbidden
+from orchestrator.kube.model import PROBE_LABEL, DnsService
+from orchestrator.kube.objects import ApiObjects
+from orchestrator.kube.workloads import SYSTEM_NAMESPACE
+
+_PODS, _SERVICES = (f"/api/v1/namespaces/{SYSTEM_NAMESPACE}/{kind}" for kind in ("pods", "services"))
+#: The kubelet stops a probe pod after this long, and any later probe deletes it.
+LIFETIME_S = 600
+_DNS_PORT = 53
+
+
+class ApiProbes(ApiObjects):
+    """Implements `cluster.protocols.ProbeObjects`."""
+
+    def dns_service(self) -> DnsService | None:
+        # kubeadm and k3s call it kube-dns, Kubespray coredns, and RKE2 rke2-coredns-rke2-coredns.
+        services = self.listed(_SERVICES, "k8s-app in (kube-dns,coredns)")
+        for spec in (service["spec"] for service in services):
+            for port in spec.get("ports") or ():
+                if spec.get("selector") and (port["port"], port["protocol"]) == (_DNS_PORT, "TCP"):
+                    return DnsService(spec["selector"], port["targetPort"])
+        return None
+
+    def create_service(self, owner: str, dns: DnsService) -> tuple[str, ...]:
+        port = {"port": _DNS_PORT, "targetPort": dns.target_port}
+        spec = {"selector": dict(dns.selector), "ipFamilyPolicy": "PreferDualStack", "ports": [port]}
+        return tuple(self._create(_SERVICES, "Service", owner, spec)["spec"]["clusterIPs"])
+
+    def create_pod(self, owner: str, node: str, image: str) -> str:
+        # Source: "Pod Security Standards": this passes the level `restricted`. The pause image has this user.
+        security = {
+            "allowPrivilegeEscalation": False,
+            "capabilities": {"drop": ["ALL"]},
+            "readOnlyRootFilesystem": True,
+            "runAsNonRoot": True,
+            "runAsUser": 65535,
+            "seccompProfile": {"type": "RuntimeDefault"},
+        }
+        spec = {
+            "nodeName": node,  # bypasses the scheduler, and so the cordon
+            "tolerations": [{"operator": "Exists"}],
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+            "activeDeadlineSeconds": LIFETIME_S,
+            "terminationGracePeriodSeconds": 0,  # so that it can be deleted even if its kubelet is dead
+            "containers": [{"name": "pause", "image": image, "imagePullPolicy": "Never", "securityContext": security}],
+        }
+        return str(self._create(_PODS, "Pod", owner, spec)["metadata"]["uid"])
+
+    def _create(self, path: str, kind: str, owner: str, spec: Mapping[str, Any]) -> dict[str, Any]:
+        metadata = {"generateName": "orchestrator-probe-", "labels": {PROBE_LABEL: owner}}
+        body = {"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec}
+        what = f"create a probe {kind}"
+        # Roles that may create pods for dry runs may not be allowed to delete them.
+        self._attempt("DELETE", f"{path}/orchestrator-probe", f"delete a probe {kind}", accepted=404)
+        return self._parse(decoder(dict[str, Any]), self._answered("POST", path, what, body=body), what)
+
+    def delete(self, owner: str) -> None:
+        for path in (_PODS, _SERVICES):
+            with suppress(ApiForbidden):  # then this user has not created any
+                for metadata in (each["metadata"] for each in self.listed(path, PROBE_LABEL)):
+                    age_s = self._clock.wall() - datetime.fromisoformat(metadata["creationTimestamp"]).timestamp()
+                    if metadata["labels"][PROBE_LABEL] == owner or age_s > LIFETIME_S:
+                        self.remove(f"{path}/{metadata['name']}", metadata["uid"])

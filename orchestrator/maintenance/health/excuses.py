@@ -1,0 +1,48 @@
+"""What a health check does not hold against a run: accepted objects, and workloads that their owners changed. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from orchestrator.engine.plan import Previous, StepFacts, recorded
+from orchestrator.kube.model import Workload
+from orchestrator.kube.workloads import SYSTEM_NAMESPACE
+
+#: The name in `resume --accept Unhealthy=SUBJECT`, and that of the run's note with the subjects.
+UNHEALTHY, ACCEPTED = "Unhealthy", "accepted"
+
+
+class AcceptedSubjects(StepFacts, frozen=True, kw_only=True):
+    """Nodes by name, and workloads as `namespace/name`."""
+
+    subjects: tuple[str, ...] = ()
+
+
+def accepted_in(previous: Previous) -> tuple[str, ...]:
+    """Return the nodes and workloads that the operator has accepted for this run."""
+    return (recorded(previous, ACCEPTED, AcceptedSubjects) or AcceptedSubjects()).subjects
+
+
+def workload_key(workload: Workload) -> str:
+    """Return `KIND namespace/name`. A ReplicaSet counts as its owner, such as a Deployment."""
+    top = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
+    return f"{top.kind} {workload.namespace}/{top.name}"
+
+
+def subject_of(key: str) -> str:
+    """Return how `--accept` names the workload with this key."""
+    return key.partition(" ")[2]
+
+
+def revisions(workloads: Iterable[Workload]) -> dict[str, str]:
+    """Return a text for each workload that changes when its owner deploys something, but not when it is scaled.
+
+    Pod templates cannot be compared, because a new API server adds defaults to them. System components have no such
+    text: upgrades change kube-proxy and CoreDNS themselves.
+    """
+    active: dict[str, list[str]] = {}
+    for workload in workloads:
+        has_pods = workload.kind == "DaemonSet" or (workload.kind != "Deployment" and workload.wanted != 0)
+        if has_pods and workload.namespace != SYSTEM_NAMESPACE:
+            active.setdefault(workload_key(workload), []).append(workload.uid + workload.revision)
+    return {key: " ".join(sorted(parts)) for key, parts in active.items()}

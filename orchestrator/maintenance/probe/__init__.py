@@ -1,0 +1,1 @@
+"""Try a node with a new pod: does it start, and does it reach other pods, DNS and a new Service?"""

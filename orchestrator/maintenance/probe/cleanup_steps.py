@@ -1,0 +1,57 @@
+"""Remove the objects that a run left when it was killed during a probe."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING
+
+from orchestrator.engine.actions import RunOnce, StepContext
+from orchestrator.engine.plan import Decision, Lane, Needed, Plan, Previous, Step, StepFacts, StepParams, Wave, recorded
+
+if TYPE_CHECKING:
+    from orchestrator.cluster.protocols import ClusterWriter
+
+
+class ProbeMark(StepFacts, frozen=True, kw_only=True):
+    """A note that a step writes before it creates probe objects, and again once it has deleted them."""
+
+    objects_may_exist: bool = False
+
+
+def probe_owner(run: str, step_id: str) -> str:
+    """Return the label value of a step's probe objects. It is also the name of the step's `ProbeMark`."""
+    return f"run-{hashlib.sha256(f'{run} {step_id}'.encode()).hexdigest()[:16]}"
+
+
+def may_have_objects(previous: Previous, owner: str) -> bool:
+    """Return whether a probe has begun, and has not cleaned up."""
+    mark = recorded(previous, owner, ProbeMark)
+    return mark is not None and mark.objects_may_exist
+
+
+def remove_probes(run: str, plan: Plan, previous: Previous) -> tuple[Wave, ...]:
+    """Return the waves that an undo needs for the run's unfinished probes."""
+    waves = []
+    for step in plan.steps():
+        if may_have_objects(previous, owner := probe_owner(run, step.id)):
+            params = RemoveProbe.Params(owner=owner, of_run=run)
+            removal = Step(f"0/{step.node}/{RemoveProbe.name}:{owner}", RemoveProbe.name, step.node, params, 120.0)
+            waves.append(Wave((Lane(step.node, (removal,)),)))
+    return tuple(waves)
+
+
+class RemoveProbe(RunOnce):
+    """Delete the pods and the Service of one step's probe."""
+
+    name = "probe.remove"
+    label = "delete probe pods"
+
+    class Params(StepParams, frozen=True):
+        owner: str
+
+    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("the run was stopped during a probe")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
+        run.guard()
+        writer.probes().delete(step.params.owner)

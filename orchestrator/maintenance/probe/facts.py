@@ -1,0 +1,121 @@
+"""What a probe pod tries, and which of its checks have to pass. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.engine.plan import StepFacts
+from orchestrator.kube.model import DnsService, Pod
+from orchestrator.shell import script
+
+PAUSE_IMAGE = define("pause-image", script(__file__, "pause_image.sh"), 30.0)
+TRY_NETWORK = define("pod-network", script(__file__, "try_network.sh"), 60.0)
+
+#: The checks. Journals store these names, followed by ` (IPv6)` for that family.
+START, OTHER_NODES, DNS, UDP = "pod start", "pod network", "DNS", "UDP"
+SERVICE, UPSTREAM = "new Service", "upstream DNS"
+_IPV6 = " (IPv6)"
+#: In this order, a failure explains the later ones.
+_FAILURES = {
+    START: "a new pod does not start",
+    OTHER_NODES: "a new pod cannot reach pods on other nodes",
+    DNS: "a new pod cannot resolve names",
+    UDP: "a new pod gets no DNS response from pods on other nodes",
+    SERVICE: "a new pod cannot reach a new Service, so the node's Service rules may be stale",
+    UPSTREAM: "a new pod cannot resolve names outside the cluster",
+}
+_DNS_PORT = 53
+_MAX_PEERS = 3
+
+
+class ProbeResult(StepFacts, frozen=True, kw_only=True):
+    """What a probe found on one node. Checks that were not tried are in neither list."""
+
+    passed: tuple[str, ...] = ()
+    failed: dict[str, str] = {}  # check -> its error
+    not_checked: str = ""  # why the other checks could not run
+    unreachable: bool = False  # that reason is that the host could not be asked
+    needs_workloads: bool = False  # it failed for lack of DNS servers or a webhook, whose pods may wait for an uncordon
+
+    @property
+    def problem(self) -> str:
+        """The first failure, as a sentence; "" without one."""
+        for check, text in _FAILURES.items():
+            if error := self.failed.get(check) or self.failed.get(check + _IPV6):
+                return f"{text} ({error})"
+        return ""
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkRequest:
+    """One request of `try_network.sh`."""
+
+    check: str
+    kind: str
+    addresses: tuple[str, ...] = ()
+    port: int = _DNS_PORT
+
+    @property
+    def arguments(self) -> tuple[str, str, str]:
+        """The script's arguments for this request."""
+        return self.kind, " ".join(self.addresses), str(self.port)
+
+
+def network_requests(
+    node: str, dns: DnsService, dns_pods: Iterable[Pod], service_addresses: Sequence[str]
+) -> Iterator[NetworkRequest]:
+    """Yield the requests of a pod on `node`. They all go to DNS servers, which no NetworkPolicy should hide."""
+    yield NetworkRequest(DNS, "dns")
+    yield NetworkRequest(UPSTREAM, "upstream")
+    peers = sorted({address for pod in dns_pods if pod.node != node for address, _ in pod.endpoints})
+    port = dns.target_port if isinstance(dns.target_port, int) else _DNS_PORT
+    for family in ("", _IPV6):
+        if addresses := _of_family(peers, family)[:_MAX_PEERS]:
+            yield NetworkRequest(OTHER_NODES + family, "tcp", addresses, port)
+            yield NetworkRequest(UDP + family, "dns", addresses, port)
+        if addresses := _of_family(service_addresses, family):
+            yield NetworkRequest(SERVICE + family, "tcp", addresses)
+
+
+def _of_family(addresses: Iterable[str], family: str) -> tuple[str, ...]:
+    return tuple(address for address in addresses if (":" in address) == (family == _IPV6))
+
+
+def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResult:
+    """Return the result of a pod that has started, from the answer to TRY_NETWORK."""
+    parts = sections(answer)
+    if "impossible" in parts:
+        return ProbeResult(passed=(START,), not_checked=parts.text("impossible"))
+    printed = {int(section.words[0]): section.text.strip() for section in parts.get("request", ())}
+    errors = {request.check: printed.get(number, "no result") for number, request in enumerate(requests)}
+    return ProbeResult(
+        passed=(START, *(check for check, error in errors.items() if not error)),
+        failed={check: error for check, error in errors.items() if error},
+    )
+
+
+ALL_CHECKS = frozenset(check + family for check in _FAILURES for family in ("", _IPV6))
+#: What every working cluster passes, even without internet access.
+BASIC_CHECKS = ALL_CHECKS - {UPSTREAM}
+
+
+def required_checks(before: Mapping[str, ProbeResult], node: str) -> frozenset[str]:
+    """Return the checks that passed on a node before the run.
+
+    One that could not be tried there, as on a new node, is required if it passed wherever it was tried.
+    """
+    own = before.get(node, ProbeResult())
+    if own.not_checked:
+        return frozenset(own.passed)
+    passed = {check for result in before.values() for check in result.passed}
+    failed = {check for result in before.values() for check in result.failed}
+    return frozenset(own.passed).union(passed - failed)
+
+
+def why_limited(before: ProbeResult) -> str:
+    """Return why later probes of a node leave out checks; "" if they leave out none of the basic ones."""
+    if BASIC_CHECKS.isdisjoint(before.failed):
+        return before.not_checked
+    return f"even before the run, {before.problem}"

@@ -1,0 +1,154 @@
+"""Start probe pods, make their requests, and delete them again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.clock import Clock
+from orchestrator.engine.parallel import AT_ONCE, run_all
+from orchestrator.errors import ApiError, ApiForbidden, HostError
+from orchestrator.kube.causes import newest_warning, pods_in
+from orchestrator.kube.model import PROBE_LABEL, DnsService, Node
+from orchestrator.kube.workloads import SYSTEM_NAMESPACE
+from orchestrator.maintenance.probe import facts
+from orchestrator.maintenance.probe.facts import SERVICE, START, ProbeResult
+from orchestrator.text import elapsed
+
+#: How long a pod may take to start, and how long a failed request is repeated while routes and rules appear.
+START_S, NETWORK_S = 60.0, 10
+#: A probe of the whole cluster tries this many nodes.
+SAMPLE_SIZE = AT_ONCE
+#: The statuses with which RBAC, quotas and policies reject an object.
+_REJECTED = (400, 403, 422)
+#: Why a pod may not start on a node that works: it is full, or a policy has changed the image or its pull policy.
+_NOT_THE_NODES_FAULT = ("OutOf", "ErrImage", "ImagePull", "NodeAffinity")
+
+
+def sample_of(nodes: Iterable[Node]) -> list[Node]:
+    """Return the nodes that stand for the whole cluster: control plane nodes first, and only those that take pods."""
+    usable = [node for node in nodes if not node.problems]
+    return sorted(usable, key=lambda node: not node.control_plane)[:SAMPLE_SIZE]
+
+
+def may_be_blocked_by_policy(reader: ClusterReader) -> bool:
+    """Return whether a network policy may explain why a probe pod's requests fail."""
+    try:
+        own = (policy.policy.startswith(f"{SYSTEM_NAMESPACE}/") for policy in reader.policies())
+        return any(own) or bool(reader.policy_engines())
+    except ApiForbidden:
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class _Targets:
+    """What the pods of one round connect to."""
+
+    dns: DnsService | None = None
+    service_addresses: tuple[str, ...] = ()
+    error: ApiError | None = None  # why there is no new Service
+
+
+@dataclass(frozen=True, slots=True)
+class Prober:
+    """Probes nodes. Only one prober with the same `owner` may work at a time."""
+
+    writer: ClusterWriter
+    clock: Clock
+    owner: str  # labels the objects
+    guard: Callable[[], None] = lambda: None  # raises if the probe has to stop
+    start_s: float = START_S
+
+    def probe(self, nodes: Sequence[Node], checks: Mapping[str, Collection[str]]) -> dict[str, ProbeResult]:
+        """Run each node's checks once."""
+        results: dict[str, ProbeResult] = {}
+        for first in range(0, len(nodes), AT_ONCE):
+            results |= self._round({node.name: node for node in nodes[first : first + AT_ONCE]}, checks)
+        return results
+
+    def _round(self, nodes: Mapping[str, Node], checks: Mapping[str, Collection[str]]) -> dict[str, ProbeResult]:
+        self.guard()
+        try:
+            targets = self._create_service()  # first, so that its rules are in place when the pods have started
+            return run_all(nodes, lambda name: self._probe_node(nodes[name], checks[name], targets))
+        finally:
+            self.writer.probes().delete(self.owner)
+
+    def _create_service(self) -> _Targets:
+        dns = None
+        try:
+            dns = self.writer.probes().dns_service()
+            return _Targets(dns, self.writer.probes().create_service(self.owner, dns)) if dns else _Targets()
+        except ApiError as err:
+            if err.status is None:
+                raise
+            return _Targets(dns, error=err)
+
+    def _probe_node(self, node: Node, checks: Collection[str], targets: _Targets) -> ProbeResult:
+        if node.labels.get("kubernetes.io/os", "linux") != "linux":
+            return ProbeResult(not_checked="it is not a Linux node")
+        try:
+            if not (host := self.writer.ask_whether_up(node.name)).alive:
+                return ProbeResult(not_checked=host.text, unreachable=True)
+            return self._try_pod(node, checks, targets)
+        except HostError as err:
+            return ProbeResult(not_checked=str(err), unreachable=True)
+        except ApiError as err:
+            return _with_api_error(ProbeResult(), START, err)
+
+    def _try_pod(self, node: Node, checks: Collection[str], targets: _Targets) -> ProbeResult:
+        found = sections(self.writer.ask(node.name, facts.PAUSE_IMAGE, node.container_runtime))
+        if not found.text("image"):
+            return ProbeResult(not_checked="the runtime's pause image is unknown")
+        uid = self.writer.probes().create_pod(self.owner, node.name, found.text("image"))
+        started = self._wait_for_start(uid)
+        if START not in started.passed:
+            return started
+        if "lacks" in found:
+            return replace(started, not_checked=f"the host has no {found['lacks'][0].words[0]}")
+        return self._try_network(node.name, uid, checks, targets)
+
+    def _wait_for_start(self, uid: str) -> ProbeResult:
+        began = self.clock.now()
+        while True:
+            pods = pods_in(self.writer, SYSTEM_NAMESPACE, {PROBE_LABEL: self.owner})
+            pod = next((pod for pod in pods if pod.uid == uid), None)
+            if pod is None:
+                return ProbeResult(failed={START: "it was deleted"})
+            if pod.ready:
+                return ProbeResult(passed=(START,))
+            if pod.waiting_reason.startswith(_NOT_THE_NODES_FAULT):
+                return ProbeResult(not_checked=pod.waiting_why)
+            waited_s = self.clock.now() - began
+            if pod.finished or waited_s >= self.start_s:
+                why = newest_warning(self.writer, pod.namespace, uid) or pod.waiting_why
+                return ProbeResult(failed={START: why or f"its kubelet has not started it in {elapsed(waited_s)}"})
+            self.guard()
+            self.clock.sleep(min(2.0, max(0.2, waited_s / 10)))
+
+    def _try_network(self, node: str, uid: str, checks: Collection[str], targets: _Targets) -> ProbeResult:
+        if targets.dns is None:
+            result = ProbeResult(passed=(START,), not_checked="kube-system has no DNS Service to connect to")
+        else:
+            servers = pods_in(self.writer, SYSTEM_NAMESPACE, targets.dns.selector)
+            ready = [pod for pod in servers if pod.ready and pod.deleting_since is None]
+            possible = facts.network_requests(node, targets.dns, ready, targets.service_addresses)
+            requests = [request for request in possible if request.check in checks]
+            if requests and not ready:
+                failed = {request.check: "no DNS pod is Ready" for request in requests}
+                return ProbeResult(passed=(START,), failed=failed, needs_workloads=True)
+            arguments = [word for request in requests for word in request.arguments]
+            answer = self.writer.ask(node, facts.TRY_NETWORK, uid, str(NETWORK_S), *arguments)
+            result = facts.parse_network(requests, answer)
+        return _with_api_error(result, SERVICE, targets.error) if targets.error and SERVICE in checks else result
+
+
+def _with_api_error(result: ProbeResult, check: str, err: ApiError) -> ProbeResult:
+    """Add the error of a request. A rejection says nothing about the cluster's health, but a failing webhook does."""
+    if err.status in _REJECTED:
+        return replace(result, not_checked=str(err))
+    return replace(result, failed={**result.failed, check: str(err)}, needs_workloads=True)

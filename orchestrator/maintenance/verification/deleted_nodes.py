@@ -1,0 +1,40 @@
+"""Skip the workers that were deleted while they waited for their turn, as by an autoscaler."""
+
+from __future__ import annotations
+
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.journal import Journal
+from orchestrator.engine.plan import Lane, Plan, StepFacts
+from orchestrator.errors import ApiError, ApiNotFound
+from orchestrator.maintenance.health.excuses import accepted_in
+from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.plan import REMOVE_NODE
+from orchestrator.maintenance.verification.soak_steps import Soak
+
+
+def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane) -> str:
+    """Return why the rest of a lane is skipped; "" unless its node is gone.
+
+    A node that disappears during its own maintenance or soak may be gone because of it, so that has to be accepted.
+    """
+    previous, node = journal.previous, lane.node
+    if all(step.params.VERIFIES for step in lane.steps) or node in plan.control_planes:
+        return ""
+    baseline = notes.baseline_of(previous)
+    if baseline is None or baseline.health is None or node not in baseline.health.nodes:
+        return ""
+    if any(step.action == REMOVE_NODE for step in lane.steps):
+        return ""
+    is_suspect = any(step.action == Soak.name or (step.params.takes_out and step.id in previous) for step in lane.steps)
+    if (is_suspect and node not in accepted_in(previous)) or not _is_deleted(reader, node):
+        return ""
+    journal.note(notes.DELETED + node, StepFacts())
+    return "the node was deleted"
+
+
+def _is_deleted(reader: ClusterReader, node: str) -> bool:
+    try:
+        reader.node(node)
+    except ApiError as err:  # the lane's own steps report any other error
+        return isinstance(err, ApiNotFound)
+    return False

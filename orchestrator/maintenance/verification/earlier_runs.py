@@ -1,0 +1,47 @@
+"""What stopped an unfinished run still counts when the same command is started again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from orchestrator import suggest
+from orchestrator.engine import runs
+from orchestrator.engine.journal import Contents
+from orchestrator.engine.plan import StepParams
+from orchestrator.maintenance.checks.model import CheckResult
+from orchestrator.maintenance.checks.preflight import BROKEN_SINCE_EARLIER_RUN
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.notes import RunBaseline
+
+
+def unfinished_run(kind: str, server: str) -> Contents | None:
+    """Return the cluster's last run of this kind, if it stopped in the middle of a step."""
+    of_kind = (run for run in runs.journals() if run.plan.kind == kind and run.meta.get("server") == server)
+    last = next((run for run in of_kind if run.done), None)
+    if last is None or last.ended:
+        return None
+    was_in_a_step = any(step.id in last.previous and step.id not in last.done for step in last.plan.steps())
+    return last if was_in_a_step or last.state == "failed" else None
+
+
+def inherited_baseline(run: Contents) -> RunBaseline | None:
+    """Return a run's baseline, with all nodes that the run has begun to change."""
+    baseline = notes.baseline_of(run.previous)
+    begun = (step.read(StepParams) for step in run.plan.steps() if step.id in run.previous)
+    changed = notes.changed_nodes(run.previous).union(step.node for step in begun if step.params.takes_out)
+    return replace(baseline, changed_nodes=tuple(sorted(changed))) if baseline else None
+
+
+def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Finding]:
+    """Report the user's checks that passed before an unfinished run, and fail now."""
+    earlier = {check.name: check for step in run.plan.steps_of(HealthGate.Params) for check in step.params.custom}
+    for result in results:
+        name = result.check.name
+        if name in earlier and (failure := CheckResult(earlier[name], result.problems).failure):
+            text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
+            remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"
+            yield Finding(BROKEN_SINCE_EARLIER_RUN, Severity.ERROR, CLUSTER, text, remedy)

@@ -1,0 +1,216 @@
+"""The health of a whole cluster, and the one comparison of it with a baseline. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from orchestrator.kube.model import CRASH_LOOP_S, Node, Pod, Workload
+from orchestrator.maintenance.health.excuses import revisions, subject_of, workload_key
+
+#: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
+_HARMLESS_RESTARTS = 1
+#: Such a pod counts as healthy once it has run this long. Source: the kubelet's back-off is 10 s, 20 s, and so on.
+STABLE_S = 30.0
+
+
+class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The pods of one workload. Those that keep restarting do not count as Ready."""
+
+    ready: int
+    wanted: int
+    revision: str = ""
+    why: str = ""  # what is wrong with one of its pods
+    unschedulable: bool = False  # none of its pods has a node
+
+
+class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
+    """A cluster at one moment. Journals and rollouts store this, so never rename a field."""
+
+    nodes: dict[str, dict[str, str]] = {}  # node -> condition -> its problem
+    workloads: dict[str, WorkloadHealth] = {}  # by `workload_key`; Jobs and pods without a controller are left out
+    daemons: dict[str, dict[str, str]] = {}  # node -> DaemonSet or static pod -> its problem there
+    restarts: dict[str, int] = {}  # UID of a pod -> its restarts, if it has any
+    checks: dict[str, str] = {}  # `CHECK: SUBJECT` -> the problem that one of the user's checks reports
+
+
+def cluster_health(
+    nodes: Iterable[Node], pods: Sequence[Pod], workloads: Sequence[Workload], restarting: Collection[str]
+) -> ClusterHealth:
+    """Sum up a cluster. `restarting` has the UIDs of pods that are only Ready between their crashes."""
+    keys = {workload.uid: workload_key(workload) for workload in workloads}
+    wanted: Counter[str] = Counter()
+    for workload in workloads:
+        if workload.kind in ("ReplicaSet", "StatefulSet", "ReplicationController"):
+            wanted[keys[workload.uid]] += workload.wanted or 0
+    members: dict[str, list[Pod]] = {key: [] for key in wanted}
+    daemons: dict[str, dict[str, str]] = {}
+    for pod in pods:
+        if pod.finished or pod.completes or pod.deleting_since is not None:
+            continue
+        if pod.mirror:  # its readiness lags behind, so only crashes count
+            if pod.waiting_reason == "CrashLoopBackOff" and not pod.ready:
+                daemons.setdefault(pod.node, {})[f"Pod {pod.key}"] = _pod_problem(pod, restarting)
+        elif owner := pod.controller:
+            key = keys.get(owner.uid, f"{owner.kind} {pod.namespace}/{owner.name}")
+            members.setdefault(key, []).append(pod)
+            if owner.kind == "DaemonSet" and (problem := _pod_problem(pod, restarting)):
+                daemons.setdefault(pod.node, {})[key] = problem
+
+    revision_of = revisions(workloads)
+    failures = {keys[workload.uid]: workload.failure for workload in workloads if workload.failure}
+    health = {}
+    for key, own in members.items():
+        problems = [problem for pod in own if (problem := _pod_problem(pod, restarting))]
+        health[key] = WorkloadHealth(
+            ready=len(own) - len(problems),
+            wanted=wanted.get(key, len(own)),
+            revision=revision_of.get(key, ""),
+            why=problems[0] if problems else failures.get(key, ""),
+            unschedulable=not any(pod.node for pod in own),
+        )
+    return ClusterHealth(
+        nodes={node.name: node.problems for node in nodes},
+        workloads=health,
+        daemons=daemons,
+        restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
+    )
+
+
+def _pod_problem(pod: Pod, restarting: Collection[str]) -> str:
+    if not pod.ready:
+        return f"{pod.name} is not Ready: {pod.waiting_why}".removesuffix(": ")
+    return f"{pod.name} keeps restarting: {pod.restarts} restarts" if pod.uid in restarting else ""
+
+
+def crash_looping(pods: Iterable[Pod], now: float) -> set[str]:
+    """Return the UIDs of the pods that seem to be in a crash loop, judging by one look."""
+    suspects = (pod for pod in pods if pod.crashed and pod.restarts > _HARMLESS_RESTARTS)
+    return {pod.uid for pod in suspects if now - (pod.ready_since or 0.0) < CRASH_LOOP_S}
+
+
+class RestartWatch:
+    """Finds pods that keep restarting, by looking repeatedly. This does not depend on the clocks of the nodes."""
+
+    def __init__(self) -> None:
+        self._first_seen: dict[tuple[str, int], float] = {}  # UID and restart count -> when
+
+    def restarting(self, pods: Iterable[Pod], baseline: ClusterHealth, now: float) -> set[str]:
+        """Return the UIDs of pods that have crashed repeatedly since the baseline, and have not been stable since."""
+        found = set()
+        for pod in pods:
+            if pod.crashed and pod.restarts - baseline.restarts.get(pod.uid, 0) > _HARMLESS_RESTARTS:
+                since = self._first_seen.setdefault((pod.uid, pod.restarts), now)
+                if now - since < STABLE_S:
+                    found.add(pod.uid)
+        return found
+
+
+@dataclass(frozen=True, slots=True)
+class Regression:
+    """Something that is unhealthy now."""
+
+    subject: str  # what `--accept` takes: a node, a workload as `namespace/name`, or a check
+    text: str
+    excuse: str = ""  # why it does not stop the run; "" if it does
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Expectations:
+    """What the run has done so far, and what it was allowed to do."""
+
+    changed_nodes: Collection[str]
+    accepted: Collection[str] = ()
+    displaced: Collection[str] = ()  # workloads for which the forecast found no node
+    #: Whether a workload is excused if its owner has deployed something.
+    excuses_deployments: bool = True
+
+
+_OLD = "already before the run"
+
+
+def compare(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> list[Regression]:
+    """Return what is unhealthy, nodes first. What was deleted or scaled to zero is not."""
+    found = [
+        *_of_nodes(before, now, expected),
+        *_of_daemons(before, now, expected),
+        *_of_workloads(before, now, expected),
+    ]
+    for key, text in now.checks.items():
+        found.append(Regression(key.partition(": ")[0], text, _OLD if key in before.checks else ""))
+    return [
+        Regression(each.subject, each.text, "accepted") if each.subject in expected.accepted else each for each in found
+    ]
+
+
+def _of_nodes(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> Iterator[Regression]:
+    for node, problems in now.nodes.items():
+        for condition, text in problems.items():
+            excuse = ""
+            if condition in before.nodes.get(node, ()):
+                excuse = _OLD
+            elif node not in expected.changed_nodes:
+                excuse = "not changed by this run"
+            yield Regression(node, f"{node} {text}", excuse)
+
+
+def _of_daemons(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> Iterator[Regression]:
+    failing_anywhere = {key for problems in before.daemons.values() for key in problems}
+    for node, problems in now.daemons.items():
+        if node not in expected.changed_nodes or node not in now.nodes or node in expected.accepted:
+            continue
+        known = before.daemons.get(node, ()) if node in before.nodes else failing_anywhere
+        for key, problem in problems.items():
+            excuse = _OLD if key in known else _deployment_excuse(key, before, now, expected)
+            yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
+
+
+def _of_workloads(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> Iterator[Regression]:
+    for key, had in before.workloads.items():
+        has = now.workloads.get(key)
+        if has is None or not has.wanted or has.ready >= max(1, min(had.ready, has.wanted)):
+            continue
+        if not had.ready:
+            excuse = _OLD
+        elif has.ready:
+            excuse = "still available"
+        elif has.unschedulable and subject_of(key) in expected.displaced:
+            excuse = "as forecast"
+        else:
+            excuse = _deployment_excuse(key, before, now, expected)
+        why = f" ({has.why})" if has.why and not excuse else ""
+        yield Regression(subject_of(key), f"{key} has {has.ready} of {has.wanted} pods Ready{why}", excuse)
+
+
+def _deployment_excuse(key: str, before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> str:
+    if key not in now.workloads:  # a static pod
+        return ""
+    if key not in before.workloads:
+        return "created during the run"
+    changed = before.workloads[key].revision != now.workloads[key].revision
+    return "its spec has changed" if changed and expected.excuses_deployments else ""
+
+
+def with_earlier(now: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
+    """Return the baseline of a run that follows an unfinished one: what has broken since then still counts."""
+
+    def lasting(new: dict[str, dict[str, str]], old: dict[str, dict[str, str]]) -> dict[str, dict[str, str]]:
+        kept = dict(new)
+        for node in new.keys() & earlier.nodes.keys():
+            kept[node] = {key: text for key, text in new[node].items() if key in old.get(node, ())}
+        return kept
+
+    workloads = dict(now.workloads)
+    for key, had in earlier.workloads.items():
+        if key in workloads and had.ready > workloads[key].ready:
+            workloads[key] = had
+    return ClusterHealth(
+        nodes=lasting(now.nodes, earlier.nodes),
+        workloads=workloads,
+        daemons=lasting(now.daemons, earlier.daemons),
+        restarts=earlier.restarts,
+        checks={key: text for key, text in now.checks.items() if key in earlier.checks},
+    )

@@ -1,0 +1,55 @@
+"""What the checks of a run keep in its journal."""
+
+from __future__ import annotations
+
+from orchestrator.engine.plan import Previous, StepFacts, recorded
+from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.probe.facts import ProbeResult
+from orchestrator.maintenance.verification.facts import ClusterHealth
+
+#: The names of the notes. The last two are followed by a node's name.
+BASELINE, SUMMARY, PROBED, DELETED = "baseline", "summary", "probed ", "deleted "
+
+
+class RunBaseline(StepFacts, frozen=True, kw_only=True):
+    """The cluster before the run's first change."""
+
+    health: ClusterHealth | None = None
+    unread: str = ""  # why `health` is None
+    probes: dict[str, ProbeResult] | None = None  # by node; None if no probe could run before the change
+    probes_enabled: bool = False
+    checks: tuple[HealthCheck, ...] = ()  # the user's checks, unless the plan has steps of its own for them
+    displaced: tuple[str, ...] = ()  # workloads for which the forecast found no node
+    changed_nodes: tuple[str, ...] = ()  # by the unfinished run that this one follows
+
+
+class NodeProbe(StepFacts, frozen=True, kw_only=True):
+    """The latest probe that a node has passed."""
+
+    step: str = ""
+    passed: tuple[str, ...] = ()
+    not_checked: str = ""
+
+
+class HealthSummary(StepFacts, frozen=True, kw_only=True):
+    """The latest comparison that the cluster has passed."""
+
+    nodes: int = 0
+    workloads: int = 0
+    ignored: tuple[str, ...] = ()
+    not_compared: str = ""  # why there was no comparison
+
+
+def baseline_of(previous: Previous) -> RunBaseline | None:
+    """Return the run's baseline. Runs of earlier releases have none."""
+    return recorded(previous, BASELINE, RunBaseline)
+
+
+def changed_nodes(previous: Previous) -> set[str]:
+    """Return the nodes that the run has worked on. The baseline and the facts of each check list some of them."""
+    return {node for facts in previous.values() for node in facts.get("changed_nodes", ())}
+
+
+def noted_nodes(previous: Previous, prefix: str) -> list[str]:
+    """Return the nodes that have a note of one kind."""
+    return [name.removeprefix(prefix) for name in previous if name.startswith(prefix)]

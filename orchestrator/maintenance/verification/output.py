@@ -1,0 +1,64 @@
+"""The last lines of a run: what was checked, what was ignored, and what could not be checked."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator.engine.journal import Contents
+from orchestrator.engine.plan import read_facts, recorded
+from orchestrator.maintenance.checks.model import check_names
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe
+from orchestrator.output.run_result import VerificationShape
+from orchestrator.output.text import count, wrapped
+from orchestrator.text import names
+
+_MAX_LINES = 5
+_LABEL_WIDTH = len("Not checked: ")
+
+
+def verification_of(run: Contents) -> VerificationShape | None:
+    """Return the result of a run's checks; None if it had none."""
+    baseline, summary = notes.baseline_of(run.previous), recorded(run.previous, notes.SUMMARY, HealthSummary)
+    if baseline is None or summary is None:
+        return None
+    checked, not_checked = [], []
+    if summary.not_compared:
+        not_checked.append(f"nodes and workloads against a baseline: {summary.not_compared}")
+    else:
+        checked.append(
+            f"{count(summary.nodes, 'node')} and {count(summary.workloads, 'workload')}, against the baseline"
+        )
+    own_checks = (step.params.custom for step in run.plan.steps_of(HealthGate.Params) if step.id in run.previous)
+    if checks := next(filter(None, own_checks), () if summary.not_compared else baseline.checks):
+        checked.append(f"health checks: {check_names(checks)}")
+
+    passed: dict[tuple[str, ...], list[str]] = {}
+    limited: dict[str, list[str]] = {}
+    for node in sorted(notes.noted_nodes(run.previous, notes.PROBED)):
+        probe = read_facts(run.previous[notes.PROBED + node], NodeProbe)
+        if probe.passed:
+            passed.setdefault(probe.passed, []).append(node)
+        if probe.not_checked:
+            limited.setdefault(probe.not_checked, []).append(node)
+    checked += [f"on {count(len(nodes), 'node')}: {', '.join(what)}" for what, nodes in passed.items()]
+    not_checked += [f"probe on {names(nodes, 3)}: {why}" for why, nodes in limited.items()]
+    if not baseline.probes_enabled:
+        not_checked.append("new pods, DNS and Services: probe-pods is off")
+    deleted = [f"{node}: deleted during the run" for node in notes.noted_nodes(run.previous, notes.DELETED)]
+    return VerificationShape(checked=checked, ignored=[*deleted, *summary.ignored], not_checked=not_checked)
+
+
+def verification_lines(result: VerificationShape) -> Iterator[str]:
+    """Format the result for people."""
+    for label, items in (
+        ("Checked:", result.checked),
+        ("Ignored:", result.ignored),
+        ("Not checked:", result.not_checked),
+    ):
+        shown = items[:_MAX_LINES]
+        if len(items) > _MAX_LINES:
+            shown.append(f"and {len(items) - _MAX_LINES} more")
+        for number, item in enumerate(shown):
+            yield from wrapped(f"{'' if number else label:<{_LABEL_WIDTH}}{item}", _LABEL_WIDTH + 2)

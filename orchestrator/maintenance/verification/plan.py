@@ -1,0 +1,145 @@
+"""Add the baseline, the probes and the comparisons to the plan of a command that changes hosts. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Any
+
+import msgspec
+
+from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
+from orchestrator.features import Verification
+from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.eviction.balancer_steps import RejoinBalancers
+from orchestrator.maintenance.eviction.cordon_steps import RestoreCordonState
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.verification.notes import RunBaseline
+from orchestrator.maintenance.verification.soak_steps import Soak
+from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
+
+#: The names of steps never change.
+REMOVE_NODE, _PAUSE = "remove.node", "run.pause"
+_CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
+#: The first of these sends requests or pods to a node again.
+_BACK_IN_SERVICE = (RejoinBalancers.name, RestoreCordonState.name)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VerificationRequest:
+    """How a plan is verified."""
+
+    mode: Verification
+    timeout_s: float | None  # how long the cluster may take to recover; None for no limit
+    probes_enabled: bool = True
+    checks: tuple[HealthCheck, ...] = ()
+    displaced: tuple[str, ...] = ()
+    earlier: RunBaseline | None = None
+
+
+def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
+    """Return the plan with its checks. The steps that it had keep their IDs, and it gains no nodes."""
+    if not plan.nodes():
+        return plan
+    first = next(plan.steps())
+    if request.mode is Verification.EACH_NODE:
+        waves = [*_check_earlier_run(plan, request), *_each_node(plan, request)]
+    else:
+        final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True)
+        waves = [*plan.waves, _wave(_next_to(list(plan.steps())[-1], final, request))]
+
+    verified = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
+    probed = tuple(dict.fromkeys(node for each in verified for node in each.changed))
+    has_own_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
+    baseline = RecordBaseline.Params(
+        probes_enabled=request.probes_enabled,
+        probed={Verification.EACH_NODE: probed, Verification.AT_THE_END: ()}.get(request.mode),
+        probes_sample=any(each.probes_sample for each in verified),
+        api_may_be_down=request.mode is not Verification.EACH_NODE,
+        checks=() if has_own_checks else request.checks,
+        displaced=request.displaced,
+        earlier=request.earlier,
+    )
+    return replace(plan, waves=(_wave(_next_to(first, baseline, request)), *waves))
+
+
+def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
+    """Check what an unfinished run has changed, unless this one starts with the same nodes, and so may repair them."""
+    changed = request.earlier.changed_nodes if request.earlier else ()
+    first_nodes = next(filter(None, map(_changed_nodes, plan.waves)), ())
+    if changed and not set(first_nodes) <= set(changed):
+        yield _wave(_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, ":earlier"))
+
+
+def _each_node(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
+    ends_of_control_plane = _ends_of_control_plane(plan)
+    for number, original in enumerate(plan.waves):
+        wave = Wave(tuple(_with_probe(lane, request) for lane in original.lanes))
+        yield wave
+        steps = [step for lane in wave.lanes for step in lane.steps]
+        changed = _changed_nodes(wave)
+        if changed or any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps):
+            params = VerifyCluster.Params(
+                changed=changed,
+                probes=tuple(step.id for step in steps if step.action == ProbeNode.name),
+                probes_sample=number in ends_of_control_plane,
+                precondition=True,
+            )
+            yield _wave(_next_to(steps[0], params, request))
+
+
+def _changed_nodes(wave: Wave) -> tuple[str, ...]:
+    """Return the nodes whose work ends in this wave with a health check, and that stay in the cluster."""
+    changed = []
+    for lane in wave.lanes:
+        gates = [step for step in lane.steps if step.action == HealthGate.name]
+        has_worked = any(step.params.takes_out for step in lane.steps) or any("node" in g.params.checks for g in gates)
+        if gates and has_worked and not any(step.action == REMOVE_NODE for step in lane.steps):
+            changed.append(lane.node)
+    return tuple(changed)
+
+
+def _ends_of_control_plane(plan: Plan) -> set[int]:
+    """Return the waves that finish a control plane's upgrade, which replaces kube-proxy and CoreDNS everywhere."""
+    control_planes = plan.control_planes
+    ends: set[int] = set()
+    latest = -1
+    for number, wave in enumerate(plan.waves):
+        if not _changed_nodes(wave):
+            continue
+        steps = (step for lane in wave.lanes if lane.node in control_planes for step in lane.steps)
+        if any(step.action in _CHANGE_COMPONENTS for step in steps):
+            ends.discard(latest)
+            ends.add(number)
+        latest = number
+    return ends
+
+
+def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
+    steps = [_with_timeout(step, request) for step in lane.steps]
+    back = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
+    if back and request.probes_enabled:
+        steps.insert(steps.index(back), _next_to(back, ProbeNode.Params(only_if=back.params.only_if), request))
+    return Lane(lane.node, tuple(steps))
+
+
+def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
+    """Give the lane's own health checks the same time. The user's checks have their own timeout."""
+    if step.action == Soak.name:
+        return replace(step, params=msgspec.structs.replace(step.params, recovery_s=request.timeout_s))
+    if step.action == HealthGate.name and not step.params.custom:
+        return replace(step, timeout_s=request.timeout_s)
+    return step
+
+
+def _next_to(neighbor: Step[Any], params: StepParams, request: VerificationRequest, mark: str = "") -> Step[Any]:
+    """Return a step that is shown with the node of its neighbor."""
+    wave = neighbor.id.partition("/")[0]
+    params = msgspec.structs.replace(params, plan=neighbor.params.plan)
+    return Step(
+        f"{wave}/{neighbor.node}/{params.ACTION}{mark}", params.ACTION, neighbor.node, params, request.timeout_s
+    )
+
+
+def _wave(step: Step[Any]) -> Wave:
+    return Wave((Lane(step.node, (step,)),))

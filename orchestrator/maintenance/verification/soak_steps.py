@@ -1,0 +1,79 @@
+"""The step between the first nodes and the others: the cluster must stay healthy for a while."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from orchestrator.cluster.protocols import ClusterWriter
+from orchestrator.engine.actions import RunOnce, StepContext
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
+from orchestrator.errors import ApiNotFound
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.probe.prober import sample_of
+from orchestrator.maintenance.verification.facts import Regression
+from orchestrator.maintenance.verification.verifier import Verifier
+from orchestrator.text import elapsed
+
+#: The pause between two checks, and between two probes.
+CHECK_EVERY_S, PROBE_EVERY_S = 10.0, 60.0
+#: Of a longer gap between two checks, as when the process was suspended, only this much counts as healthy.
+MAX_GAP_S = 60.0
+
+
+class Soak(RunOnce):
+    """Watch the cluster until it has been healthy for the soak time. A problem or a resume restarts the timer."""
+
+    name = "cluster.soak"
+    label = "soak"
+
+    class Params(HealthGate.Params, frozen=True, kw_only=True):
+        soak_s: float
+        recovery_s: float | None = None  # how long a problem may last; None for the step's whole timeout
+
+    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed(f"the cluster must stay healthy for {elapsed(step.params.soak_s)}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
+        verifier = Verifier(writer, run, self.tools)
+        soak_s = step.params.soak_s
+        healthy_s = 0.0
+        healthy_at = self.clock.now()
+        was_healthy = False
+        probed_at = -math.inf
+        while True:
+            is_last = healthy_s >= soak_s
+            if is_last or self.clock.now() - probed_at >= PROBE_EVERY_S:
+                probed_at = self.clock.now()
+                verifier.passed_nodes.clear()
+            problems = verifier.attempt(lambda: self._problems(writer, step, run, verifier))
+            now = self.clock.now()
+            if problems:
+                healthy_s = 0.0
+                if now >= min(run.deadline or math.inf, healthy_at + (step.params.recovery_s or math.inf)):
+                    raise verifier.failure(f"the cluster did not stay healthy during the soak of {step.node}", problems)
+            elif is_last:
+                return
+            else:
+                healthy_s += min(now - healthy_at, MAX_GAP_S) if was_healthy else 0.0
+                healthy_at = now
+                run.emit("gate.waiting", why=f"healthy for {elapsed(healthy_s)} of {elapsed(soak_s)}")
+            was_healthy = not problems
+            verifier.pause(min(CHECK_EVERY_S, math.ceil(soak_s - healthy_s)))
+
+    def _problems(
+        self, writer: ClusterWriter, step: Step[Any], run: StepContext, verifier: Verifier
+    ) -> list[Regression]:
+        """Check the canary as after its maintenance, then compare the whole cluster, then probe the canary."""
+        try:
+            canary = [writer.node(step.node)] if "node" in step.params.checks else sample_of(writer.nodes())[-1:]
+        except ApiNotFound:
+            return [Regression(step.node, f"{step.node} was deleted, so it proves nothing")]
+        gate = self.tools.shared(HealthGate, self.tools)
+        decision = gate.decide(gate.probe(writer, step), step, run.previous())
+        if not isinstance(decision, Done):
+            return [Regression("", decision.why)]
+        return verifier.compare() or verifier.probe(canary)
+
+    def result(self, facts: StepFacts, step: Step[Params]) -> str:
+        return f"healthy for {elapsed(step.params.soak_s)}"

@@ -1,0 +1,170 @@
+"""The steps that record the run's baseline, try a node before its uncordon, and verify the whole cluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import RunOnce, StepContext
+from orchestrator.engine.plan import Decision, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.errors import ApiError, ApiForbidden
+from orchestrator.maintenance.checks.ask import first_results
+from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult
+from orchestrator.maintenance.probe.prober import sample_of
+from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.facts import Regression, crash_looping, with_earlier
+from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
+from orchestrator.maintenance.verification.reading import check_problems, read_health
+from orchestrator.maintenance.verification.verifier import Verifier, run_probes
+
+
+class VerifyingParams(StepParams, frozen=True):
+    """The base of these steps' parameters."""
+
+    VERIFIES = True
+
+
+class ChangedNodes(StepFacts, frozen=True, kw_only=True):
+    """`notes.changed_nodes` collects these from the journal."""
+
+    changed_nodes: tuple[str, ...] = ()
+
+
+class RecordBaseline(RunOnce):
+    """Record the health of the whole cluster, and what a probe pod can do on each node that the run will try."""
+
+    name = "cluster.baseline"
+    label = "record the cluster's health"
+
+    class Params(VerifyingParams, frozen=True, kw_only=True):
+        probes_enabled: bool = False
+        probed: tuple[str, ...] | None = None  # None if the cluster is expected to be broken, as before a restore
+        probes_sample: bool = False  # also probe the nodes that stand for the whole cluster
+        api_may_be_down: bool = False
+        checks: tuple[HealthCheck, ...] = ()
+        displaced: tuple[str, ...] = ()
+        earlier: RunBaseline | None = None  # that of an unfinished run of the same command
+
+    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+        probes = step.params.probes_enabled and step.params.probed
+        return Needed("nodes and workloads" + (", and what a probe pod can reach" if probes else ""))
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
+        params = step.params
+        baseline = RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced)
+        try:
+            if params.api_may_be_down:
+                writer.ping_api()
+            health = read_health(writer, lambda pods: crash_looping(pods, self.clock.wall()))
+        except ApiError as err:
+            if not (params.api_may_be_down or isinstance(err, ApiForbidden)):
+                raise
+            why = str(err) if isinstance(err, ApiForbidden) else "the API was not available before the run"
+            run.note(notes.BASELINE, replace(baseline, unread=why))
+            return
+        results = [result for result in first_results(writer, params.checks) if not result.error]
+        health = replace(health, checks=check_problems(results))
+        probes = self._probe(writer, params, run)
+        if params.earlier and params.earlier.health:
+            health = with_earlier(health, params.earlier.health)
+            baseline = replace(baseline, changed_nodes=params.earlier.changed_nodes)
+        checks = tuple(result.check for result in results)
+        run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
+
+    def _probe(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
+        if not params.probes_enabled or params.probed is None:
+            return None
+        nodes = writer.nodes()
+        wanted = {node.name for node in nodes if not node.problems}.intersection(params.probed)
+        if params.probes_sample:
+            wanted.update(node.name for node in sample_of(nodes))
+        elif params.probed and not wanted:  # new nodes are compared with one that exists
+            wanted.update(node.name for node in sample_of(nodes)[:1])
+        earlier = (params.earlier and params.earlier.probes) or {}
+        results = {name: result for name, result in earlier.items() if START in result.passed}
+        chosen = [node for node in nodes if node.name in wanted and node.name not in results]
+        results |= run_probes(writer, run, chosen, dict.fromkeys(wanted, ALL_CHECKS))
+        return results or None
+
+    def result(self, facts: StepFacts, step: Step[Any]) -> str:
+        return "recorded"
+
+
+class ProbeNode(RunOnce):
+    """Keep a node cordoned until a new pod works on it as well as before the run."""
+
+    name = "node.probe"
+    label = "try a probe pod"
+    doing = "trying a probe pod on"
+
+    class Params(VerifyingParams, frozen=True):
+        """No parameters."""
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
+        return ChangedNodes(changed_nodes=(step.node,))
+
+    def decide(self, facts: ChangedNodes, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("a new pod must start, and reach other nodes, DNS and a new Service")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
+        verifier = Verifier(writer, run, self.tools)
+        # If no other node takes pods, the pod network's own controllers may be waiting for this one.
+        if writer.schedulable(1):
+            verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
+
+
+class VerifyCluster(RunOnce):
+    """Wait until the whole cluster is as healthy as in the run's baseline."""
+
+    name = "cluster.verify"
+    label = "verify the cluster"
+
+    class Params(VerifyingParams, frozen=True, kw_only=True):
+        changed: tuple[str, ...] = ()  # the nodes that the run has changed since the last check
+        probes: tuple[str, ...] = ()  # the IDs of the steps that may have probed them since
+        probes_sample: bool = False  # probe the whole cluster instead, because the control plane has changed
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
+        return ChangedNodes(changed_nodes=step.params.changed)
+
+    def decide(self, facts: ChangedNodes, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("compare all nodes and workloads with the baseline")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
+        writer.reload_credentials()
+        verifier = Verifier(writer, run, self.tools)
+        for node in step.params.changed:
+            latest = recorded(run.previous(), notes.PROBED + node, NodeProbe)
+            if latest and latest.step in step.params.probes:
+                verifier.passed_nodes.add(node)
+
+        def check() -> list[Regression]:
+            problems = []
+            if step.params.probes_sample:
+                problems = verifier.probe(sample_of(writer.nodes()))
+            elif left := set(step.params.changed) - verifier.passed_nodes:
+                problems = verifier.probe([node for node in writer.nodes() if node.name in left and node.ready])
+            # The probes come first: until a new pod works, the API may still show the state from before a restart.
+            return [*problems, *verifier.compare()]
+
+        if why := _why_unreadable(writer, verifier.baseline):
+            run.note(notes.SUMMARY, HealthSummary(not_compared=why))
+            return
+        verifier.wait_until_healthy(check)
+        run.note(notes.SUMMARY, verifier.summary)
+
+
+def _why_unreadable(reader: ClusterReader, baseline: RunBaseline) -> str:
+    """Return why this machine has no access to the API, unless that is an outage that began during the run.
+
+    Repairs also work without a kubeconfig, and one that is not updated loses its access when the CA is replaced.
+    """
+    try:
+        reader.schedulable(1)
+    except ApiError as err:
+        if baseline.health is None or not err.retryable:
+            return str(err)
+    return ""

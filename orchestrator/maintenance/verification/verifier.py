@@ -1,0 +1,165 @@
+"""Compare the cluster with the run's baseline, and probe nodes, on behalf of one step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from orchestrator import suggest
+from orchestrator.cluster.protocols import ClusterWriter
+from orchestrator.engine.actions import StepContext, Tools
+from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.checks.ask import ask_all
+from orchestrator.maintenance.health.baseline import waiting_text
+from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in
+from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_objects, probe_owner
+from orchestrator.maintenance.probe.facts import BASIC_CHECKS, START, ProbeResult, required_checks, why_limited
+from orchestrator.maintenance.probe.prober import START_S, Prober, may_be_blocked_by_policy
+from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.facts import Expectations, Regression, RestartWatch, compare
+from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
+from orchestrator.maintenance.verification.reading import check_problems, read_health
+from orchestrator.text import elapsed
+
+MAX_PROBLEMS = 5
+#: Without a baseline, requests that still fail after this long are put down to the cluster's network policies, if it
+#: has any. Source: client-go's reflectors, such as kube-proxy's, take up to a minute to return to an API server.
+POLICY_AFTER_S = 90.0
+
+
+def run_probes(
+    writer: ClusterWriter, run: StepContext, nodes: Sequence[Node], checks: Mapping[str, Collection[str]]
+) -> dict[str, ProbeResult]:
+    """Probe nodes once, with a note in the journal for as long as the objects may exist."""
+    owner = probe_owner(run.run, run.step.id)
+    if not nodes and not may_have_objects(run.previous(), owner):
+        return {}
+    run.note(owner, ProbeMark(objects_may_exist=True))
+    if not nodes:
+        writer.probes().delete(owner)
+    results = Prober(writer, run.clock, owner, run.waiting, min(START_S, run.step.timeout_s or START_S)).probe(
+        nodes, checks
+    )
+    run.note(owner, ProbeMark())
+    return results
+
+
+class Verifier:
+    """The checks of one step. Each method looks once, and returns what must stop the run if it lasts."""
+
+    def __init__(self, writer: ClusterWriter, run: StepContext, tools: Tools) -> None:
+        self._writer = writer
+        self._run = run
+        self._restarts = tools.shared(RestartWatch)
+        self._began = run.clock.now()
+        previous = run.previous()
+        self.baseline = notes.baseline_of(previous) or RunBaseline()
+        self._expected = Expectations(
+            changed_nodes=notes.changed_nodes(previous),
+            accepted=accepted_in(previous),
+            displaced=self.baseline.displaced,
+        )
+        self.summary = HealthSummary(not_compared=self.baseline.unread)
+        self.passed_nodes: set[str] = set()  # they are not probed again
+
+    def compare(self) -> list[Regression]:
+        """Compare the whole cluster with the baseline."""
+        before, clock = self.baseline.health, self._run.clock
+        if before is None:
+            return []
+        try:
+            now = read_health(self._writer, lambda pods: self._restarts.restarting(pods, before, clock.now()))
+        except ApiForbidden as err:  # another user has resumed the run
+            self.summary = HealthSummary(not_compared=str(err))
+            return []
+        results = ask_all(self._writer, self.baseline.checks)
+        unknown = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
+        found = compare(before, replace(now, checks=check_problems(results) | unknown), self._expected)
+        self.summary = HealthSummary(
+            nodes=len(now.nodes),
+            workloads=sum(1 for key, each in now.workloads.items() if each.wanted and key in before.workloads),
+            ignored=tuple(f"{each.text}: {each.excuse}" for each in found if each.excuse),
+        )
+        return [each for each in found if not each.excuse]
+
+    def probe(self, nodes: Sequence[Node], *, cordoned: bool = False) -> list[Regression]:
+        """Probe the nodes that have not passed yet. On `cordoned` ones, what needs other workloads has to wait."""
+        if not self.baseline.probes_enabled:
+            return []
+        before = self.baseline.probes
+        checks = {}
+        for name in (node.name for node in nodes if node.name not in self.passed_nodes):
+            required = BASIC_CHECKS if before is None else required_checks(before, name)
+            if name in self._expected.accepted:
+                self._pass(name, ProbeResult(not_checked="accepted"))
+            elif START in required:
+                checks[name] = required
+            else:
+                self._pass(name, ProbeResult())
+        found = []
+        for name, result in run_probes(self._writer, self._run, [n for n in nodes if n.name in checks], checks).items():
+            if cordoned and result.needs_workloads:
+                continue
+            if result.unreachable and name in (before or ()):
+                found.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
+            elif not result.failed:
+                self._pass(name, result)
+            elif self._policy_explains(result):
+                self._pass(name, replace(result, not_checked=f"{result.problem}; a network policy may be the reason"))
+            else:
+                found.append(Regression(name, f"{name}: {result.problem}"))
+        return found
+
+    def _policy_explains(self, result: ProbeResult) -> bool:
+        if self.baseline.probes is not None or START in result.failed or result.needs_workloads:
+            return False
+        patience_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
+        return self._run.clock.now() - self._began >= patience_s and may_be_blocked_by_policy(self._writer)
+
+    def _pass(self, node: str, result: ProbeResult) -> None:
+        before = self.baseline.probes or {}
+        earlier = [before[node]] if node in before else before.values()
+        why = result.not_checked or next(filter(None, map(why_limited, earlier)), "")
+        self._run.note(notes.PROBED + node, NodeProbe(step=self._run.step.id, passed=result.passed, not_checked=why))
+        self.passed_nodes.add(node)
+
+    def attempt(self, check: Callable[[], list[Regression]]) -> list[Regression]:
+        """Return what a check finds, and report it. An error that may pass counts as a problem."""
+        self._run.waiting()
+        try:
+            problems = check()
+        except OrchestratorError as err:
+            problems = [Regression("", text) for text in waiting_text(err)]
+        if problems:
+            self._run.emit("gate.waiting", why="; ".join(each.text for each in problems[:MAX_PROBLEMS]))
+        return problems
+
+    def wait_until_healthy(self, check: Callable[[], list[Regression]]) -> None:
+        """Repeat a check until it finds nothing. Raise GoalNotReached at the step's deadline."""
+        clock, deadline = self._run.clock, self._run.deadline
+        while problems := self.attempt(check):
+            waited_s = clock.now() - self._began
+            if deadline is not None and clock.now() >= deadline:
+                raise self.failure(f"the cluster is still not healthy after {elapsed(waited_s)}", problems)
+            self.pause(min(10.0, max(1.0, waited_s / 10)))
+
+    def pause(self, seconds: float) -> None:
+        """Sleep, but stop at the first Ctrl-C."""
+        clock = self._run.clock
+        end = clock.now() + seconds
+        while (left_s := end - clock.now()) > 0:
+            clock.sleep(min(1.0, left_s))
+            self._run.waiting()
+
+    def failure(self, headline: str, problems: Sequence[Regression]) -> GoalNotReached:
+        """Return the error that stops the run."""
+        lines = [f"{headline}:", *(f"  {each.text}" for each in problems[:MAX_PROBLEMS])]
+        if len(problems) > MAX_PROBLEMS:
+            lines.append(f"  and {len(problems) - MAX_PROBLEMS} more")
+        remedy = "fix that, then resume the run"
+        if subjects := dict.fromkeys(each.subject for each in problems[:MAX_PROBLEMS] if each.subject):
+            flags = [word for subject in subjects for word in ("--accept", f"{UNHEALTHY}={subject}")]
+            remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run, *flags)}"
+        return GoalNotReached("\n".join(lines), remedy=remedy)

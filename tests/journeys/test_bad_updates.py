@@ -1,0 +1,72 @@
+"""An update breaks each worker that gets it, and leaves it Ready at first. It must never reach the second one."""
+
+import re
+import shlex
+
+import pytest
+
+from lab import faults
+from lab.state import Shape
+from tests.journeys.terminal import KILLED
+
+pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+SHAPE = Shape(1, 2)
+#: Fault -> what the error must say about it.
+CAUSES = {
+    "no_new_sandboxes": "a new pod does not start .*failed to start shim",
+    "no_pod_addresses": "a new pod does not start .*no IP addresses available",
+    "no_route_to_other_nodes": "check its routes",
+    "udp_dropped": "cannot resolve names .*no response over UDP",
+    "stale_service_rules": "Service rules may be stale",
+    "crashing_daemon": r"agent-\w+ (is not Ready|keeps restarting)",
+    "full_disk": "no space left on device",
+    "kubelet_dies_later": "during the soak .*(not Ready|its lease|port 10250|its kubelet)",
+}
+
+
+def probe_the_healthy_cluster(journey):
+    faults.deploy_agent(journey.site.access)
+    (journey.home / ".config/orchestrator/orchestrator.yaml").write_text("ssh: true\nrecovery-timeout: 20s\n")
+
+    assert "pod network, UDP, new Service" in journey.run("orchestrator status --probe").text
+
+
+def undo_a_run_that_was_killed_in_a_probe(journey):
+    journey.run(f"orchestrator node run {journey.site.workers[0]} --command true", kill_at="probe pod", codes=(KILLED,))
+    journey.run("orchestrator undo last")
+
+
+def stage_for(name):
+    def stage(journey):
+        access, fault = journey.site.access, faults.FAULTS[name]
+        first, second = journey.site.workers
+        for host in (first, second):
+            access.ssh(host, f"rm -f /root/updated; printf %s {shlex.quote(fault.cause)} > /root/update")
+        soak = "--canary 1 --soak 30s" if name == "kubelet_dies_later" else ""
+        update = "'touch /root/updated; sh -e /root/update'"
+
+        stopped = journey.run(f"orchestrator node run {first} {second} {soak} --command {update}", codes=(30,))
+
+        is_untouched = not access.ssh(second, "ls /root/updated 2> /dev/null || true")
+        is_in_service = not journey.site.real.node(second)["spec"].get("unschedulable")
+        access.ssh(first, fault.repair)
+        access.ssh(second, ": > /root/update")
+        if name == "crashing_daemon":  # do not wait for the kubelet's back-off
+            journey.site.real.kubectl("delete", "pods", "-l", "app=agent", f"--field-selector=spec.nodeName={first}")
+        finished = journey.run(stopped.command_after("To continue:"))
+
+        error = " ".join(stopped.text.partition("error:")[2].split())
+        assert (is_untouched, is_in_service) == (True, True), "the run reached the second worker"
+        assert re.search(CAUSES[name], error), error
+        assert (first in error, second in error) == (True, False), error
+        assert "Not checked" not in finished.text
+
+    stage.__name__ = name
+    return stage
+
+
+STAGES = (probe_the_healthy_cluster, undo_a_run_that_was_killed_in_a_probe, *map(stage_for, faults.FAULTS))
+
+
+def test_stage(travel, stage):
+    travel(stage)

@@ -1,0 +1,117 @@
+"""What happens in a busy cluster anyway must not stop a run, and the operator can excuse the rest."""
+
+import random
+import re
+
+import pytest
+
+from orchestrator.kube.model import OwnerRef
+from tests.fakes.site_incidents import (
+    REBOOT,
+    UPGRADE,
+    after_the_reboot,
+    crash,
+    restart,
+    when,
+)
+from tests.fakes.site_probes import leftovers
+
+pytestmark = pytest.mark.slow
+
+
+def bad_deployment(site, chance, nodes):
+    kind = chance.choice(["ReplicaSet", "StatefulSet", "DaemonSet"])
+    controller = site.add_controller(kind, "tenant", "app", len(nodes), on=nodes)
+
+    def deploy():
+        controller.revision = "2"
+        crash(site, controller)
+
+    return deploy
+
+
+def scale_to_zero(site, _chance, nodes):
+    site.add_deployment("tenant", "idle", len(nodes), on=nodes)
+    return lambda: site.scale("tenant", "idle", 0)
+
+
+def deletion(site, _chance, nodes):
+    site.add_deployment("tenant", "preview", len(nodes), on=nodes)
+    return lambda: site.remove_deployment("tenant", "preview")
+
+
+def failing_job(site, _chance, nodes):
+    job = OwnerRef("Job", "report", "batch/v1", "uid-report")
+    pod = site.add_pod("tenant", "report-1", nodes[0], controller=job, completes=True)
+    return lambda: pod.key in site.pods and site.change_pod(pod.key, ready=False, waiting_reason="CrashLoopBackOff")
+
+
+def scale_down(site, chance, _nodes):
+    """The autoscaler removes a finished or a waiting worker, while the run works on another one."""
+    gone, busy = chance.choice([("node-1", "node-2"), ("node-3", "node-1")])
+    when(site, lambda: site.nodes[busy].unschedulable, lambda: site.remove_node(gone), chance.uniform(0, 3))
+    return lambda: None
+
+
+def restarting_operator(site, _chance, nodes):
+    operator = site.add_controller("StatefulSet", "tenant", "operator", 1, on=nodes)
+
+    def restart_without_the_api():
+        if not site.serves():
+            restart(site, operator)
+        site.after(10, restart_without_the_api)
+
+    site.after(10, restart_without_the_api)
+    return lambda: None
+
+
+NOISE = (bad_deployment, scale_to_zero, deletion, failing_job, scale_down, restarting_operator)
+
+
+@pytest.mark.matrix
+@pytest.mark.parametrize("seed", range(100))
+def test_noise_never_stops_a_run(cluster, site, seed):
+    chance = random.Random(seed)
+    line = chance.choice([REBOOT, UPGRADE]) + chance.choice(["", " --canary 1 --soak 2m"])
+    for noise in NOISE:
+        nodes = chance.sample(["node-1", "node-2", "node-3"], chance.randint(1, 3))
+        change, trigger = noise(site, chance, nodes), chance.choice(["node-1", "node-2"])
+        when(site, lambda n=trigger: site.nodes[n].unschedulable, change, chance.uniform(0, 40))
+
+    cluster.run(line)
+
+    assert (len(site.nodes), leftovers(site), set(site.cordons().values())) == (3, [], {None})
+
+
+def test_deleted_node_is_skipped_and_not_counted(cluster, site):
+    after_the_reboot(site, "node-1", lambda: site.remove_node("node-3"))
+
+    text = cluster.run(REBOOT).out
+
+    assert "Rebooted 3 nodes" in text
+    assert "node-3: deleted during the run" in text
+
+
+def test_printed_command_accepts_one_workload(cluster, site, screen):
+    tenant = site.add_controller("StatefulSet", "tenant", "app", 1, on=["node-3"])
+    after_the_reboot(site, "node-1", lambda: crash(site, tenant))
+    error = cluster.run("reboot node-1 node-2 --yes", code=30).err
+
+    assert "tenant/app?" in cluster.run("resume last --accept Unhealthy=tenant/ap", code=2).err
+    cluster.run("resume last --accept Unhealthy", code=2)
+    text = cluster.run(re.search(r"resume \S+ --accept \S+", error)[0]).out
+
+    assert text[text.index("Checked:") :] == screen
+
+
+@pytest.mark.parametrize(("fault", "subject"), [("udp", "node-1"), ("daemon", "node-1"), ("daemon", "shop/agent")])
+def test_accepted_subject_passes_the_checks_of_its_node(cluster, site, fault, subject):
+    agent = site.add_controller("DaemonSet", "shop", "agent", 0)
+    changes = {
+        "udp": lambda: site.machines["node-1"].faults.update(udp=True),
+        "daemon": lambda: crash(site, agent, "node-1"),
+    }
+    after_the_reboot(site, "node-1", changes[fault])
+    cluster.run(REBOOT, code=30)
+
+    assert "accepted" in cluster.run(f"resume last --accept Unhealthy={subject}").out

@@ -1,0 +1,77 @@
+"""When probe pods are created, when they are not, and that none is left."""
+
+import json
+
+import pytest
+
+from tests.fakes.site_incidents import (
+    after_the_reboot,
+)
+from tests.fakes.site_probes import leftovers
+
+pytestmark = pytest.mark.slow
+ONE = "reboot node-1 --yes"
+
+
+def not_checked(cluster, line=ONE):
+    return " ".join(json.loads(cluster.run(f"{line} -o json").out)["verification"]["notChecked"])
+
+
+@pytest.mark.parametrize("request_", ["create_pod", "create_service"])
+def test_run_continues_without_permission(cluster, site, request_):
+    site.forbidden.add(request_)
+
+    assert f"no permission for {request_}" in not_checked(cluster)
+
+
+def test_check_that_failed_before_the_run_is_not_required(cluster, site):
+    site.machines["node-1"].faults["udp"] = True
+
+    assert "even before the run, a new pod cannot resolve names" in not_checked(cluster)
+
+
+def test_restore_behind_a_network_policy_succeeds_and_says_so(cluster, site):
+    site.add_policy("kube-system", {})
+    site.machines["node-1"].faults["udp"] = True
+    cluster.run("etcd backup")
+
+    assert "network policy" in not_checked(cluster, "etcd restore last --yes")
+
+
+def test_setting_turns_probes_off(cluster, site):
+    cluster.use_settings("probe-pods: false\n")
+
+    assert "probe-pods is off" in not_checked(cluster)
+    assert not [change for change in site.changes if change[0].startswith("probe")]
+
+
+def test_dry_run_lists_the_probe_and_creates_nothing(cluster, site):
+    assert "probe pod" in cluster.run(f"{ONE} --dry-run", code=3).err
+    assert site.changes == []
+
+
+@pytest.mark.parametrize("time", [1, 2])
+@pytest.mark.parametrize("line", ["resume last", "undo last --yes"])
+def test_killed_probe_is_cleaned_up(cluster, site, line, time):
+    cluster.kill(ONE, after="probe", time=time)
+    assert len(leftovers(site)) == 2
+
+    cluster.run(line)
+
+    assert leftovers(site) == []
+
+
+def test_leftover_probe_pod_blocks_no_drain(cluster):
+    cluster.kill(ONE, after="probe")
+
+    cluster.run("drain node-1 --ignore-daemonsets")
+
+
+def test_node_that_dns_waits_for_is_probed_after_its_uncordon(cluster, site):
+    dns = site.controller_of("kube-system", "Deployment", "coredns")
+    dns.pod["node_selector"] = {"kubernetes.io/hostname": "cp-1"}
+    site.restart_workload("kube-system", "Deployment", "coredns")
+    after_the_reboot(site, "cp-1", lambda: site.machines["cp-1"].faults.update(udp=True))
+
+    assert "cannot resolve names" in cluster.run("reboot cp-1 --yes", code=30).err
+    assert not site.nodes["cp-1"].unschedulable
