@@ -34,13 +34,11 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
     pods: PodReach | None = None
     reports_no_access: bool = False  # this is the first node whose kubelet could not be checked
     workloads: dict[str, str] = {}  # controller of a pod on the node -> the key of its workload
-    revisions: dict[str, str] = {}  # of these workloads
     covered: dict[str, list[str]] = {}  # PDB -> those of these workloads that it covers
 
-    def without_excused(self, accepted: Collection[str], revisions: Mapping[str, str]) -> Baseline:
+    def without_excused(self, accepted: Collection[str], changed: Collection[str]) -> Baseline:
         """Return the baseline without the workloads that were accepted, or that their owners have changed since."""
-        excused = {key for key in self.workloads.values() if subject_of(key) in accepted}
-        excused |= {key for key, revision in revisions.items() if self.revisions.get(key, revision) != revision}
+        excused = {key for key in self.workloads.values() if subject_of(key) in accepted or key in changed}
         if not excused:
             return self
         return replace(

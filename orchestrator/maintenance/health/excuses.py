@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import ClassVar
 
 from orchestrator.engine.plan import Previous, StepFacts, recorded
 from orchestrator.kube.model import Workload
@@ -16,6 +17,20 @@ class AcceptedSubjects(StepFacts, frozen=True, kw_only=True):
     """Nodes by name, and workloads as `namespace/name`."""
 
     subjects: tuple[str, ...] = ()
+
+
+class FirstRevisions(StepFacts, frozen=True, kw_only=True):
+    """The note with the result of `revisions` when the run began."""
+
+    NAME: ClassVar[str] = "revisions"
+
+    revisions: dict[str, str] = {}
+
+
+def changed_workloads(previous: Previous, now: Mapping[str, str]) -> set[str]:
+    """Return the workloads that their owners have created or changed during the run."""
+    first = recorded(previous, FirstRevisions.NAME, FirstRevisions)
+    return {key for key, revision in now.items() if first and first.revisions.get(key) != revision}
 
 
 def accepted_in(previous: Previous) -> tuple[str, ...]:

@@ -40,7 +40,7 @@ from orchestrator.maintenance.health.conditions import (
     conditions,
 )
 from orchestrator.maintenance.health.etcd import find_absent_members
-from orchestrator.maintenance.health.excuses import accepted_in, revisions, workload_key
+from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, revisions, workload_key
 from orchestrator.maintenance.health.reachability import (
     KubeletReach,
     PodConnections,
@@ -53,8 +53,8 @@ from orchestrator.text import elapsed
 
 #: Between two checks.
 PAUSE_S = 1.0
-#: A check that has waited this long looks whether the owners of workloads have changed them.
-EXCUSE_AFTER_S = 5.0
+#: Even a workload that its owner has changed gets this long to become Ready before the next drain.
+EXCUSE_AFTER_S = 120.0
 #: How many problems a message lists.
 MOST_PROBLEMS = 5
 _ABOUT_THE_NODE = ("daemons", "kubelet", "pods")
@@ -91,7 +91,6 @@ class NoteBaseline(RunOnce):
         return Baseline(
             owners={key: each.ready for key, each in compare.replicated_workloads(listed).items() if key in workloads},
             workloads=workloads,
-            revisions={key: revision for key, revision in revisions(listed).items() if key in workloads.values()},
             unready=sorted({owner for owner, _ in compare.unready_daemons(reader, step.node)}),
             budgets={budget.key: budget.healthy for budget in budgets},
             covered={
@@ -198,8 +197,9 @@ class HealthGate(Wait):
         answers = run_all(checks, lambda name: _problems(checks[name]))
         problems = [*_crashes(reader, step, answers), *(text for found in answers.values() for text in found)]
         observed, current = {}, {}
+        patience_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
         try:
-            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= EXCUSE_AFTER_S:
+            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= patience_s:
                 current = revisions(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
@@ -224,7 +224,7 @@ class HealthGate(Wait):
             return Needed(self.describe(step))
         baseline = recorded(previous, step.params.noted, Baseline) or Baseline()
         accepted = accepted_in(previous)
-        baseline = baseline.without_excused(accepted, facts.revisions)
+        baseline = baseline.without_excused(accepted, changed_workloads(previous, facts.revisions))
         # A control plane node always has to work, because the next one could cost etcd its quorum.
         if step.node in accepted and step.node not in step.params.control_planes:
             others = {name: seen for name, seen in facts.observed.items() if name not in _ABOUT_THE_NODE}

@@ -12,6 +12,7 @@ from orchestrator.engine.plan import Decision, Needed, Previous, Step, StepFacts
 from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.maintenance.checks.ask import first_results
 from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.health.excuses import FirstRevisions
 from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
@@ -71,6 +72,8 @@ class RecordBaseline(RunOnce):
         if params.earlier and params.earlier.health:
             health = with_earlier(health, params.earlier.health)
             baseline = replace(baseline, changed_nodes=params.earlier.changed_nodes)
+        revisions = {key: workload.revision for key, workload in health.workloads.items()}
+        run.note(FirstRevisions.NAME, FirstRevisions(revisions=revisions))
         checks = tuple(result.check for result in results)
         run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
 

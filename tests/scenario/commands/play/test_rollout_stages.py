@@ -15,6 +15,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiUnreachable
 from orchestrator.maintenance.fleet.model import FleetCluster, FleetStage
+from orchestrator.maintenance.verification.facts import ClusterHealth, WorkloadHealth
 from tests.fakes.crash import Crash
 from tests.fakes.time import FakeClock
 
@@ -26,12 +27,14 @@ class Clusters:
 
     def __init__(self):
         self.on_sample = lambda: None
+        self.ready_pods = 2
         self.clock, self.stop = FakeClock(wall=1_795_003_200.0), Stop()  # a Wednesday, 12:00 UTC
         self.found, self.outcomes, self.problems, self.windows, self.started = {}, {}, {}, {}, []
 
     def sample(self, cluster):
         self.on_sample()
-        return HealthSample(dict(self.problems.get(cluster.name, {})))
+        health = ClusterHealth(workloads={"Deployment shop/web": WorkloadHealth(self.ready_pods, 2)})
+        return HealthSample(dict(self.problems.get(cluster.name, {})), health=health)
 
     def states(self):
         return dict(self.found)

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.maintenance.system.readiness import READINESS
+from orchestrator.maintenance.system.readiness import READINESS, automatic_updates
 from tests.fakes.shellhost import ShellHost
 
 NETPLAN = "/usr/libexec/netplan"
@@ -90,3 +90,18 @@ def test_hint_for_a_different_kubelet_uses_the_hosts_package_manager(host, famil
 
     assert "v1.31.0" in found.text("temporary")
     assert f"\t{remedy} " in found.text("temporary")
+
+
+@pytest.mark.parametrize(
+    ("interval", "applies", "timers"),
+    [(0, "no", []), (1, "no", ["apt-daily-upgrade.timer"]), (0, "yes", ["dnf-automatic.timer"])],
+)
+def test_timer_only_counts_if_it_installs_updates(tmp_path, interval, applies, timers):
+    host = ShellHost(tmp_path, "unattended-upgrade")
+    host.program("apt-config", f"""case $2 in *::Unattended-Upgrade) echo "$2" '"{interval}";' ;; esac""")
+    host.program("systemctl", "case $3 in apt-daily-upgrade.timer | dnf-automatic.timer) ;; *) exit 3 ;; esac")
+    host.write("/etc/dnf/automatic.conf", f"apply_updates = {applies}\n")
+
+    found = automatic_updates({"n1": host.ask("n1", READINESS)})
+
+    assert [finding.remedy.partition("--now ")[2] for finding in found] == timers

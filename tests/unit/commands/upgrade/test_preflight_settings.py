@@ -458,3 +458,10 @@ def test_kubespray_gets_a_warning_with_its_own_command():
 
     assert finding.severity is Severity.WARNING
     assert "upgrade-cluster.yml -b -i INVENTORY -e kube_version=1.37.2" in finding.remedy
+
+
+@pytest.mark.parametrize(("to", "warnings"), [("v1.36.9", 0), ("v1.37.2", 1)])
+def test_selinux_hosts_get_one_warning_before_1_37(to, warnings):
+    hosts = (plane(selinux=True), worker(selinux=True))
+
+    assert len(found(situation(*hosts, to=(parse(to),)), "SELinuxMount")) == warnings

@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.kube.model import CordonRecord, FieldManager, Workload
 from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.system.readiness import ACCEPTABLE, cluster_findings, host_findings
+from orchestrator.maintenance.system.readiness import ACCEPTABLE, automatic_updates, cluster_findings, host_findings
 from tests.fakes.situations import node
 
 UNIT = " Id={}.service\n RequiredBy=\n WantedBy={}\n TriggeredBy=\n UnitFileState={}\n \n"
@@ -172,3 +172,13 @@ def test_a_node_that_another_tool_cordoned_recently_is_reported():
     assert (finding.check, finding.where) == ("JustCordoned", "w1")
     assert "kured" in finding.text
     assert list(cluster_findings(nodes, [], 9000.0)) == []
+
+
+def test_hosts_that_update_themselves_get_one_warning():
+    active = "@@update-timers\n apt-daily-upgrade.timer\n"
+
+    [finding] = automatic_updates({"a": active, "b": active, "c": "@@update-timers\n"})
+
+    assert "on a, b," in finding.text
+    assert finding.remedy.endswith("disable --now apt-daily-upgrade.timer")
+    assert not list(automatic_updates({"c": ""}))

@@ -1,0 +1,134 @@
+"""The comparison of a whole cluster with its baseline."""
+
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from orchestrator.kube.model import Node, NodeCondition, OwnerRef, Pod, Workload
+from orchestrator.maintenance.health import excuses
+from orchestrator.maintenance.verification.facts import (
+    STABLE_S,
+    ClusterHealth,
+    Expectations,
+    RestartWatch,
+    cluster_health,
+    compare,
+    crash_looping,
+    with_earlier,
+)
+
+NODE = Node("n1", "", "", unschedulable=False, ready=True)
+FULL = replace(NODE, conditions={"DiskPressure": NodeCondition("True", "")})
+DOWN = replace(NODE, ready=False)
+WEB = Workload("ReplicaSet", "shop", "web-1", "rs", OwnerRef("Deployment", "web", "apps/v1"), 2, 2)
+AGENT = Workload("DaemonSet", "shop", "agent", "ds", None, 2, 2)
+
+
+def pod(workload=WEB, node="n1", *, ready=True, **facts):
+    owner = OwnerRef(workload.kind, workload.name, "apps/v1", workload.uid)
+    return Pod(workload.namespace, "p", "uid", node, "Running", ready, **{"controller": owner} | facts)
+
+
+def health(*pods, nodes=(NODE,), workloads=(), restarting=()):
+    return cluster_health(nodes, pods, workloads, restarting)
+
+
+def verdicts(before, now, **expected):
+    found = compare(before, now, Expectations(**{"changed_nodes": ["n1"]} | expected))
+    return [(each.subject, each.excuse or "stops") for each in found]
+
+
+HEALTHY = health(pod(), pod(), workloads=[WEB])
+CRASHED = health(pod(ready=False), workloads=[WEB])
+REDEPLOYED = health(workloads=[replace(WEB, wanted=0), replace(WEB, uid="rs2")])
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "expected", "verdict"),
+    [
+        (HEALTHY, HEALTHY, {}, None),
+        (HEALTHY, health(), {}, None),
+        (HEALTHY, health(workloads=[replace(WEB, wanted=0)]), {}, None),
+        (HEALTHY, CRASHED, {}, "stops"),
+        (HEALTHY, health(pod(deleting_since=1.0), workloads=[replace(WEB, wanted=5)]), {}, "stops"),
+        (HEALTHY, health(pod(), workloads=[WEB], restarting=["uid"]), {}, "stops"),
+        (HEALTHY, health(pod(), workloads=[WEB]), {}, "still available"),
+        (CRASHED, CRASHED, {}, "already before the run"),
+        (with_earlier(CRASHED, HEALTHY), CRASHED, {}, "stops"),
+        (with_earlier(HEALTHY, CRASHED), CRASHED, {}, "stops"),
+        (HEALTHY, CRASHED, {"accepted": ["shop/web"]}, "accepted"),
+        (HEALTHY, CRASHED, {"displaced": ["shop/web"]}, "stops"),
+        (HEALTHY, health(pod(node="", ready=False), workloads=[WEB]), {"displaced": ["shop/web"]}, "as forecast"),
+        (HEALTHY, REDEPLOYED, {}, "its spec has changed"),
+        (HEALTHY, REDEPLOYED, {"excuses_deployments": False}, "stops"),
+    ],
+)
+def test_workload(before, now, expected, verdict):
+    assert verdicts(before, now, **expected) == ([("shop/web", verdict)] if verdict else [])
+
+
+def test_new_template_does_not_excuse_a_system_component():
+    dns = replace(WEB, namespace="kube-system")
+
+    assert verdicts(health(pod(dns), workloads=[dns]), health(workloads=[replace(dns, uid="new")])) == [
+        ("kube-system/web", "stops")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "changed", "verdict"),
+    [
+        (NODE, FULL, ["n1"], "stops"),
+        (FULL, DOWN, ["n1"], "stops"),
+        (FULL, FULL, ["n1"], "already before the run"),
+        (NODE, DOWN, [], "not changed by this run"),
+    ],
+)
+def test_node(before, now, changed, verdict):
+    assert verdicts(health(nodes=[before]), health(nodes=[now]), changed_nodes=changed) == [("n1", verdict)]
+
+
+def test_daemon_only_counts_on_a_changed_node():
+    before = health(pod(AGENT), workloads=[AGENT])
+    now = health(pod(AGENT, ready=False), pod(AGENT, "n2"), workloads=[AGENT])
+
+    assert verdicts(before, now) == [("shop/agent", "stops")]
+    assert verdicts(before, now, changed_nodes=[]) == []
+    assert verdicts(health(), now) == [("shop/agent", "created during the run")]
+
+
+def test_static_pod_only_counts_if_it_crashes_and_a_bare_pod_never():
+    crashing = pod(ready=False, controller=None, waiting_reason="CrashLoopBackOff")
+
+    assert verdicts(health(), health(crashing, pod(ready=False, mirror=True))) == []
+    assert verdicts(health(), health(replace(crashing, mirror=True))) == [("shop/p", "stops")]
+
+
+def test_users_check_counts_for_new_subjects():
+    before, now = ClusterHealth(checks={"alerts: A": "A"}), ClusterHealth(checks={"alerts: A": "A", "alerts: B": "B"})
+
+    assert verdicts(before, now) == [("alerts", "already before the run"), ("alerts", "stops")]
+
+
+def test_pod_that_crashed_twice_has_to_stay_up():
+    watch, baseline = RestartWatch(), health(pod(restarts=5))
+    looks = [(6, 0), (7, 1), (7, 1 + STABLE_S), (8, 2 + STABLE_S)]
+
+    seen = [bool(watch.restarting([pod(restarts=count, crashed=True)], baseline, now)) for count, now in looks]
+
+    assert seen == [False, True, False, True]
+
+
+def test_crash_loop_is_recognized_in_the_baseline_while_the_pod_is_ready():
+    flapping = [pod(restarts=9, crashed=True, ready_since=100.0)]
+
+    assert (crash_looping(flapping, 105.0), crash_looping(flapping, 5000.0)) == ({"uid"}, set())
+
+
+def test_excuses_come_from_the_journal():
+    first = excuses.FirstRevisions(revisions={"a": "1", "b": "1"})
+    previous = {first.NAME: msgspec.to_builtins(first), excuses.ACCEPTED: {"subjects": ["n1"]}}
+
+    assert excuses.changed_workloads(previous, {"a": "1", "b": "2", "c": "1"}) == {"b", "c"}
+    assert (excuses.changed_workloads({}, {"a": "1"}), excuses.accepted_in(previous)) == (set(), ("n1",))

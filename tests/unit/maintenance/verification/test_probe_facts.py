@@ -1,0 +1,60 @@
+"""What a probe tries, and what it requires."""
+
+import pytest
+
+from orchestrator.kube.model import DnsService, Pod
+from orchestrator.maintenance.probe.facts import (
+    DNS,
+    START,
+    UDP,
+    UPSTREAM,
+    ProbeResult,
+    network_requests,
+    parse_network,
+    required_checks,
+    why_limited,
+)
+
+SERVER = Pod("kube-system", "dns", "", "n2", "Running", ready=True, endpoints=(("198.19.0.2", 53), ("fd00::2", 53)))
+DUAL_STACK = list(network_requests("n1", DnsService({}, 5353), [SERVER], ["198.19.128.9", "fd01::9"]))
+
+
+def test_each_ip_family_is_tried():
+    assert [request.arguments for request in DUAL_STACK if "IPv6" in request.check] == [
+        ("tcp", "fd00::2", "5353"),
+        ("dns", "fd00::2", "5353"),
+        ("tcp", "fd01::9", "53"),
+    ]
+
+
+def test_pod_on_the_same_node_proves_no_route():
+    assert [request.check for request in network_requests("n2", DnsService({}), [SERVER], [])] == [DNS, UPSTREAM]
+
+
+def test_request_without_a_result_has_failed():
+    answer = "".join(f"@@request {number}\n \n" for number in range(len(DUAL_STACK) - 1))
+
+    assert parse_network(DUAL_STACK, answer).failed == {"new Service (IPv6)": "no result"}
+    assert parse_network(DUAL_STACK[:-1], answer).problem == ""
+
+
+def test_namespace_that_cannot_be_entered_is_not_checked():
+    assert parse_network(DUAL_STACK, "@@impossible\n denied\n") == ProbeResult(passed=(START,), not_checked="denied")
+
+
+@pytest.mark.parametrize(
+    ("node", "required"), [("a", {START, DNS, UDP}), ("b", {START, UDP}), ("new", {START, UDP}), ("c", set())]
+)
+def test_only_what_passed_before_is_required(node, required):
+    before = {
+        "a": ProbeResult(passed=(START, DNS, UDP)),
+        "b": ProbeResult(passed=(START,), failed={DNS: "no"}),
+        "c": ProbeResult(not_checked="full"),
+    }
+
+    assert required_checks(before, node) == required
+
+
+def test_missing_internet_access_is_not_worth_a_line():
+    assert why_limited(ProbeResult(failed={UPSTREAM: "SERVFAIL"})) == ""
+    assert "SERVFAIL" in why_limited(ProbeResult(failed={DNS: "SERVFAIL"}))
