@@ -1,7 +1,7 @@
-"""JSON decoders, one for each type.
+"""Thread-safe decoding and conversion with msgspec.
 
-msgspec inspects a type when it first builds a decoder for it. Two threads that do this at once crash the interpreter
-(msgspec 0.22, Python 3.11: a segmentation fault in 2 of 16 restores), so decoders are built under a lock.
+msgspec inspects a type when it first decodes or converts to it. Two threads that do this at once crash the interpreter
+with a segmentation fault (seen with msgspec 0.22 on Python 3.11), so types are inspected under a lock.
 """
 
 from __future__ import annotations
@@ -23,3 +23,9 @@ def decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
         if kind not in _decoders:
             _decoders[kind] = msgspec.json.Decoder(kind)
         return _decoders[kind]
+
+
+def convert(value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False) -> T:
+    """Do what `msgspec.convert` does. Thread-safe."""
+    decoder(kind)  # msgspec keeps what it has found out on the classes, and does not inspect them again
+    return msgspec.convert(value, kind, strict=strict, from_attributes=from_attributes)  # noqa: TID251

@@ -19,6 +19,7 @@ import yaml
 from orchestrator import suggest
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
+from orchestrator.decoding import convert
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
@@ -145,7 +146,7 @@ def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mist
     wrong: list[Mistake] = []
     while True:
         try:
-            return msgspec.convert(data, SettingsFile), wrong
+            return convert(data, SettingsFile), wrong
         except msgspec.ValidationError as err:
             what, steps = _explain(str(err))
             wrong.append((_line(root, steps), what))

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Generic, TypeVar, cast
 
 import msgspec
 
+from orchestrator.decoding import convert
 from orchestrator.errors import FactUnreadable
 
 #: The facts of a step as the journal stores them. `recorded` gives them their type back.
@@ -90,7 +91,7 @@ def recorded(previous: Previous, step_id: str, kind: type[F]) -> F | None:
 def read_facts(stored: StoredFacts, kind: type[F]) -> F:
     """Give stored facts their type. Every field needs a default, because older releases may not have stored it."""
     try:
-        return msgspec.convert({**msgspec.to_builtins(kind()), **stored}, kind)
+        return convert({**msgspec.to_builtins(kind()), **stored}, kind)
     except msgspec.ValidationError as err:
         raise FactUnreadable(f"the journal is damaged: {err}", remedy="start a new run") from err
 
@@ -110,7 +111,7 @@ class Step(Generic[P]):
         if isinstance(self.params, kind):
             return cast("Step[K]", self)
         try:
-            params = msgspec.convert(self.params, kind)
+            params = convert(self.params, kind)
         except msgspec.ValidationError as err:
             raise FactUnreadable(f"step {self.id} cannot be read: {err}", remedy="start a new run") from err
         return Step(self.id, self.action, self.node, params, self.timeout_s)

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from orchestrator.decoding import convert
 from orchestrator.errors import BadUsage
 
 
@@ -118,7 +119,7 @@ def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
     """Parse the content of a file. It is cached, because a fleet reads its kubeconfig once for each cluster."""
     try:
         raw = _cleaned(_loaded(content)) or {}
-        file = msgspec.convert(raw, KubeconfigFile, strict=False)
+        file = convert(raw, KubeconfigFile, strict=False)
     except yaml.MarkedYAMLError as err:
         line = err.problem_mark.line + 1 if err.problem_mark else "unknown"
         problem = (err.problem or "").partition("'")[0].rstrip()  # the quoted part may be a password starting with !

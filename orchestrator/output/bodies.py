@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from orchestrator.decoding import convert
 from orchestrator.output import API_VERSION, schema
 
 S = TypeVar("S", bound=schema.Shape)
@@ -32,9 +33,7 @@ def build(kind: type[S], *sources: object, **fields: Any) -> S:
         known |= {name: getattr(source, name) for name in kind.__struct_fields__ if hasattr(source, name)}
     known |= fields
     names = zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True)
-    return msgspec.convert(
-        {encoded: known[name] for name, encoded in names if name in known}, kind, from_attributes=True
-    )
+    return convert({encoded: known[name] for name, encoded in names if name in known}, kind, from_attributes=True)
 
 
 def body(document: schema.Shape) -> dict[str, Any]:

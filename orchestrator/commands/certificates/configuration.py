@@ -18,6 +18,7 @@ import yaml
 from orchestrator import suggest
 from orchestrator.addresses import split_url
 from orchestrator.commands.certificates.facts import HostCertificates
+from orchestrator.decoding import convert
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.durations import parse_duration
 
@@ -95,7 +96,7 @@ def parse_settings(text: str) -> CertificateSettings:
         FactUnreadable: The text, or one of these settings, is not valid.
     """
     try:
-        config = msgspec.convert(yaml.safe_load(text) or {}, _ClusterConfiguration)
+        config = convert(yaml.safe_load(text) or {}, _ClusterConfiguration)
         algorithm = KeyAlgorithm(config.encryption_algorithm or KeyAlgorithm.RSA_2048)
     except yaml.YAMLError as err:
         raise FactUnreadable("it is not valid YAML", remedy=_EDIT) from err

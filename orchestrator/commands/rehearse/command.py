@@ -24,6 +24,7 @@ from orchestrator.commands.rehearse.copy import READY_S, ClusterCopy
 from orchestrator.commands.rehearse.copy_plan import CopyPlan
 from orchestrator.commands.rehearse.kind import KindCluster
 from orchestrator.commands.rehearse.production import Production
+from orchestrator.decoding import convert
 from orchestrator.engine import event_log
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.event_log import EventLog
@@ -219,7 +220,7 @@ class Rehearsal:
         shown = child_process.run(argv, capture_output=True, env=self._environment())
         if shown.returncode:
             return []
-        run = msgspec.convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
+        run = convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
         for each in (run, *run.runs):
             each.id = ""
         return run.runs

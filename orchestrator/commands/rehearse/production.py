@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 import yaml
 
-from orchestrator.decoding import decoder
+from orchestrator.decoding import convert, decoder
 from orchestrator.text import decode_text
 
 #: Kind -> the path that lists it.
@@ -110,8 +110,8 @@ class _SavedApplication(msgspec.Struct, rename="camel"):
 def load(content: bytes) -> Production:
     """Read a saved cluster. Raise ValueError if the content is not one."""
     production = decoder(Production).decode(decode_text(content))
-    msgspec.convert(production.applications, list[_SavedApplication])
-    msgspec.convert(production.budgets, list[_SavedBudget])
+    convert(production.applications, list[_SavedApplication])
+    convert(production.budgets, list[_SavedBudget])
     return production
 
 

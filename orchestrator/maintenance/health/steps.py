@@ -18,6 +18,7 @@ from orchestrator.cluster.facts import pod_logs, queries
 from orchestrator.cluster.facts.host import parse_endpoint
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.decoding import convert
 from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
@@ -277,7 +278,7 @@ class HealthGate(Wait):
     def _drains(self, reader: ClusterReader, step: Step[Params]) -> bool:
         """Return whether the drain would move a pod. While that is unknown, assume that it would."""
         try:
-            pods = judge_pods(reader, step.node, msgspec.convert(step.params.drain, DrainParams), self.clock.wall())
+            pods = judge_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())
         except OrchestratorError as err:
             return bool(waiting_text(err))
         # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one.

@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator.decoding import convert
 from orchestrator.engine import event_log, journal, runs
 from orchestrator.engine.host import format_command
 from orchestrator.engine.journal import Contents, Record
@@ -63,7 +64,7 @@ def load(run: str) -> RunDetails:
     causes = [f"{each.title}: {each.error}" for each in found.runs if each.state == "failed"]
     if found.error and contents.plan.kind != runs.ROLLOUT_KIND:  # a playbook's error only names the command that failed
         found.error = "\n".join([*causes, found.error])
-    return msgspec.convert(printable(msgspec.to_builtins(found)), RunDetails)
+    return convert(printable(msgspec.to_builtins(found)), RunDetails)
 
 
 def build(

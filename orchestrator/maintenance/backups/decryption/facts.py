@@ -11,6 +11,7 @@ import msgspec
 import yaml
 
 from orchestrator.cluster.facts.sections import define
+from orchestrator.decoding import convert
 from orchestrator.maintenance.snapshots.contents import OTHER, ROOT, Cipher, Key, parse_cipher, parse_key
 from orchestrator.shell import script
 from orchestrator.text import names
@@ -163,7 +164,7 @@ def parse_configuration(text: str | bytes) -> EncryptionConfiguration | None:
             text = text.replace("\t", " ")  # JSON allows tabs, YAML does not
         # Unlike the API server, PyYAML reads a name such as 2026-01-31 as a date.
         document = msgspec.to_builtins(next(yaml.safe_load_all(text), None))
-        configuration = msgspec.convert(document, EncryptionConfiguration)
+        configuration = convert(document, EncryptionConfiguration)
     except (yaml.YAMLError, msgspec.ValidationError, ValueError, TypeError):
         return None
     return configuration if configuration.resources else None
