@@ -68,7 +68,10 @@ class ApiProbes(ApiObjects):
     def delete(self, owner: str) -> None:
         for path in (_PODS, _SERVICES):
             with suppress(ApiForbidden):  # then this user has not created any
-                for metadata in (each["metadata"] for each in self.listed(path, PROBE_LABEL)):
-                    age_s = self._clock.wall() - datetime.fromisoformat(metadata["creationTimestamp"]).timestamp()
+                found = [each["metadata"] for each in self.listed(path, PROBE_LABEL)]
+                created = {each["uid"]: datetime.fromisoformat(each["creationTimestamp"]) for each in found}
+                for metadata in found:
+                    # This machine's clock may be wrong, so the newest object tells the time.
+                    age_s = (max(created.values()) - created[metadata["uid"]]).total_seconds()
                     if metadata["labels"][PROBE_LABEL] == owner or age_s > LIFETIME_S:
                         self.remove(f"{path}/{metadata['name']}", metadata["uid"])

@@ -15,6 +15,8 @@ from orchestrator.maintenance.health.excuses import revisions, subject_of, workl
 _HARMLESS_RESTARTS = 1
 #: Such a pod counts as healthy once it has run this long. Source: the kubelet's back-off is 10 s, 20 s, and so on.
 STABLE_S = 30.0
+#: Source: the cluster autoscaler and Karpenter set these before they drain a node and delete its machine.
+_REMOVAL_TAINTS = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
 
 
 class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -73,11 +75,15 @@ def cluster_health(
             unschedulable=not any(pod.node for pod in own),
         )
     return ClusterHealth(
-        nodes={node.name: node.problems for node in nodes},
+        nodes={node.name: node.problems for node in nodes if not _is_being_removed(node)},
         workloads=health,
         daemons=daemons,
         restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
     )
+
+
+def _is_being_removed(node: Node) -> bool:
+    return any(taint.key in _REMOVAL_TAINTS for taint in node.taints)
 
 
 def _pod_problem(pod: Pod, restarting: Collection[str]) -> str:
@@ -119,7 +125,7 @@ class Regression:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Expectations:
+class RunScope:
     """What the run has done so far, and what it was allowed to do."""
 
     changed_nodes: Collection[str]
@@ -132,7 +138,7 @@ class Expectations:
 _OLD = "already before the run"
 
 
-def compare(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> list[Regression]:
+def compare(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> list[Regression]:
     """Return what is unhealthy, nodes first. What was deleted or scaled to zero is not."""
     found = [
         *_of_nodes(before, now, expected),
@@ -146,7 +152,7 @@ def compare(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -
     ]
 
 
-def _of_nodes(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> Iterator[Regression]:
+def _of_nodes(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
     for node, problems in now.nodes.items():
         for condition, text in problems.items():
             excuse = ""
@@ -157,7 +163,7 @@ def _of_nodes(before: ClusterHealth, now: ClusterHealth, expected: Expectations)
             yield Regression(node, f"{node} {text}", excuse)
 
 
-def _of_daemons(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> Iterator[Regression]:
+def _of_daemons(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
     failing_anywhere = {key for problems in before.daemons.values() for key in problems}
     for node, problems in now.daemons.items():
         if node not in expected.changed_nodes or node not in now.nodes or node in expected.accepted:
@@ -168,7 +174,7 @@ def _of_daemons(before: ClusterHealth, now: ClusterHealth, expected: Expectation
             yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
 
 
-def _of_workloads(before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> Iterator[Regression]:
+def _of_workloads(before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> Iterator[Regression]:
     for key, had in before.workloads.items():
         has = now.workloads.get(key)
         if has is None or not has.wanted or has.ready >= max(1, min(had.ready, has.wanted)):
@@ -185,7 +191,7 @@ def _of_workloads(before: ClusterHealth, now: ClusterHealth, expected: Expectati
         yield Regression(subject_of(key), f"{key} has {has.ready} of {has.wanted} pods Ready{why}", excuse)
 
 
-def _deployment_excuse(key: str, before: ClusterHealth, now: ClusterHealth, expected: Expectations) -> str:
+def _deployment_excuse(key: str, before: ClusterHealth, now: ClusterHealth, expected: RunScope) -> str:
     if key not in now.workloads:  # a static pod
         return ""
     if key not in before.workloads:

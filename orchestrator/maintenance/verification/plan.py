@@ -14,6 +14,7 @@ from orchestrator.maintenance.checks.model import HealthCheck
 from orchestrator.maintenance.eviction.balancer_steps import RejoinBalancers
 from orchestrator.maintenance.eviction.cordon_steps import RestoreCordonState
 from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.probe.prober import SAMPLE_SIZE
 from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
@@ -45,7 +46,7 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
     if request.mode is Verification.EACH_NODE:
         waves = [*_check_earlier_run(plan, request), *_each_node(plan, request)]
     else:
-        final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True)
+        final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
         waves = [*plan.waves, _wave(_next_to(list(plan.steps())[-1], final, request))]
 
     verified = [step.params for step in replace(plan, waves=tuple(waves)).steps_of(VerifyCluster.Params)]
@@ -73,11 +74,16 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
 
 def _each_node(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     ends_of_control_plane = _ends_of_control_plane(plan)
+    batches = {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _changed_nodes(wave))}
+    last_batch = max(batches, default=None)
     for number, original in enumerate(plan.waves):
         wave = Wave(tuple(_with_probe(lane, request) for lane in original.lanes))
         yield wave
         steps = [step for lane in wave.lanes for step in lane.steps]
-        changed = _changed_nodes(wave)
+        changed = batches.get(number, ())
+        if number == last_batch:  # a fault that takes time to appear shows on the first nodes
+            first_nodes = [node for nodes in batches.values() for node in nodes][:SAMPLE_SIZE]
+            changed = tuple(dict.fromkeys([*changed, *first_nodes]))
         if changed or any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps):
             params = VerifyCluster.Params(
                 changed=changed,

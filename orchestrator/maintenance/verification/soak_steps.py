@@ -38,7 +38,7 @@ class Soak(RunOnce):
         verifier = Verifier(writer, run, self.tools)
         soak_s = step.params.soak_s
         healthy_s = 0.0
-        healthy_at = self.clock.now()
+        healthy_at = failing_since = self.clock.now()
         was_healthy = False
         probed_at = -math.inf
         while True:
@@ -50,7 +50,8 @@ class Soak(RunOnce):
             now = self.clock.now()
             if problems:
                 healthy_s = 0.0
-                if now >= min(run.deadline or math.inf, healthy_at + (step.params.recovery_s or math.inf)):
+                failing_since = now if was_healthy else failing_since
+                if now >= min(run.deadline or math.inf, failing_since + (step.params.recovery_s or math.inf)):
                     raise verifier.failure(f"the cluster did not stay healthy during the soak of {step.node}", problems)
             elif is_last:
                 return

@@ -10,6 +10,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, Needed, Previous, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiError, ApiForbidden
+from orchestrator.kube.model import Node
 from orchestrator.maintenance.checks.ask import first_results
 from orchestrator.maintenance.checks.model import HealthCheck
 from orchestrator.maintenance.health.excuses import FirstRevisions
@@ -115,8 +116,12 @@ class ProbeNode(RunOnce):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         verifier = Verifier(writer, run, self.tools)
         # If no other node takes pods, the pod network's own controllers may be waiting for this one.
-        if writer.schedulable(1):
+        if any(map(_takes_pods, writer.nodes())):
             verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
+
+
+def _takes_pods(node: Node) -> bool:
+    return not (node.unschedulable or node.problems) and all(each.effect == "PreferNoSchedule" for each in node.taints)
 
 
 class VerifyCluster(RunOnce):
@@ -126,9 +131,10 @@ class VerifyCluster(RunOnce):
     label = "verify the cluster"
 
     class Params(VerifyingParams, frozen=True, kw_only=True):
-        changed: tuple[str, ...] = ()  # the nodes that the run has changed since the last check
-        probes: tuple[str, ...] = ()  # the IDs of the steps that may have probed them since
+        changed: tuple[str, ...] = ()  # nodes that the run has changed, and that must pass a probe
+        probes: tuple[str, ...] = ()  # the IDs of the steps that may just have probed them
         probes_sample: bool = False  # probe the whole cluster instead, because the control plane has changed
+        may_lack_access: bool = False
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
         return ChangedNodes(changed_nodes=step.params.changed)
@@ -138,7 +144,7 @@ class VerifyCluster(RunOnce):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         writer.reload_credentials()
-        verifier = Verifier(writer, run, self.tools)
+        verifier = Verifier(writer, run, self.tools, affects_all=step.params.probes_sample)
         for node in step.params.changed:
             latest = recorded(run.previous(), notes.PROBED + node, NodeProbe)
             if latest and latest.step in step.params.probes:
@@ -153,7 +159,7 @@ class VerifyCluster(RunOnce):
             # The probes come first: until a new pod works, the API may still show the state from before a restart.
             return [*problems, *verifier.compare()]
 
-        if why := _why_unreadable(writer, verifier.baseline):
+        if step.params.may_lack_access and (why := _why_unreadable(writer, verifier.baseline)):
             run.note(notes.SUMMARY, HealthSummary(not_compared=why))
             return
         verifier.wait_until_healthy(check)

@@ -18,7 +18,7 @@ from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_obj
 from orchestrator.maintenance.probe.facts import BASIC_CHECKS, START, ProbeResult, required_checks, why_limited
 from orchestrator.maintenance.probe.prober import START_S, Prober, may_be_blocked_by_policy
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.facts import Expectations, Regression, RestartWatch, compare
+from orchestrator.maintenance.verification.facts import Regression, RestartWatch, RunScope, compare
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import elapsed
@@ -49,15 +49,17 @@ def run_probes(
 class Verifier:
     """The checks of one step. Each method looks once, and returns what must stop the run if it lasts."""
 
-    def __init__(self, writer: ClusterWriter, run: StepContext, tools: Tools) -> None:
+    def __init__(self, writer: ClusterWriter, run: StepContext, tools: Tools, *, affects_all: bool = False) -> None:
+        """With `affects_all`, the latest change may have broken any node, as a new control plane or CA can."""
         self._writer = writer
         self._run = run
         self._restarts = tools.shared(RestartWatch)
         self._began = run.clock.now()
         previous = run.previous()
         self.baseline = notes.baseline_of(previous) or RunBaseline()
-        self._expected = Expectations(
-            changed_nodes=notes.changed_nodes(previous),
+        affected = self.baseline.health.nodes if affects_all and self.baseline.health else ()
+        self._expected = RunScope(
+            changed_nodes=notes.changed_nodes(previous).union(affected),
             accepted=accepted_in(previous),
             displaced=self.baseline.displaced,
         )

@@ -12,7 +12,7 @@ from orchestrator.errors import ApiForbidden, OrchestratorError
 from orchestrator.maintenance.checks.ask import first_results
 from orchestrator.maintenance.checks.model import MOST_PROBLEMS
 from orchestrator.maintenance.fleet.connection import connected
-from orchestrator.maintenance.verification.facts import ClusterHealth, Expectations, compare, crash_looping
+from orchestrator.maintenance.verification.facts import ClusterHealth, RunScope, compare, crash_looping
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import names
 
@@ -34,7 +34,7 @@ class HealthSample:
         """Compare with the cluster before its run. A changed spec is no excuse, as it may be the playbook's work."""
         if baseline is None or self.health is None:
             return []
-        expected = Expectations(changed_nodes=baseline.nodes, excuses_deployments=False)
+        expected = RunScope(changed_nodes=baseline.nodes, excuses_deployments=False)
         return [each.text for each in compare(baseline, self.health, expected) if not each.excuse]
 
     def failure(self, known: Collection[str], baseline: ClusterHealth | None) -> str:

@@ -10,8 +10,8 @@ from orchestrator.maintenance.health import excuses
 from orchestrator.maintenance.verification.facts import (
     STABLE_S,
     ClusterHealth,
-    Expectations,
     RestartWatch,
+    RunScope,
     cluster_health,
     compare,
     crash_looping,
@@ -35,7 +35,7 @@ def health(*pods, nodes=(NODE,), workloads=(), restarting=()):
 
 
 def verdicts(before, now, **expected):
-    found = compare(before, now, Expectations(**{"changed_nodes": ["n1"]} | expected))
+    found = compare(before, now, RunScope(**{"changed_nodes": ["n1"]} | expected))
     return [(each.subject, each.excuse or "stops") for each in found]
 
 
