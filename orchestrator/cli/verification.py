@@ -11,7 +11,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.features import Verification
 from orchestrator.maintenance.forecast.command import displaced_workloads
-from orchestrator.maintenance.verification.earlier_runs import inherited_baseline, unfinished_run
+from orchestrator.maintenance.verification.earlier_runs import inherited_baseline, refuse_if_unverified, unfinished_run
 from orchestrator.maintenance.verification.output import verification_lines, verification_of
 from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
 from orchestrator.operations import App
@@ -22,6 +22,9 @@ def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
     """Return the plan with the checks that the settings ask for."""
     settings = roll_settings()
     unfinished = None if mode is Verification.AFTER_A_REPAIR else unfinished_run(plan.kind, app.session.server)
+    if unfinished and not plan.nodes():
+        refuse_if_unverified(unfinished)
+        return plan
     earlier = inherited_baseline(unfinished) if unfinished else None
     if unfinished and earlier and not app.settings.quiet:
         say(f"What has broken since run {unfinished.run} began still counts.")

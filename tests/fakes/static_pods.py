@@ -10,7 +10,15 @@ _MISLEADING = ("- --advertise-address=198.18.0.9", "- --data-dir=/old", "path: /
 
 def static_pod(name, *flags, image="", mounts=()):
     """Return a manifest. `mounts` are paths that are the same on the host and in the container."""
-    lines = ["kind: Pod", "metadata:", "  labels:", f"    component: {name}", f"  name: {name}", "spec:"]
+    lines = [
+        "apiVersion: v1",
+        "kind: Pod",
+        "metadata:",
+        "  labels:",
+        f"    component: {name}",
+        f"  name: {name}",
+        "spec:",
+    ]
     lines += ["  containers:", "  - command:", *(f"    - {word}" for word in (name, *flags))]
     if image:
         lines.append(f"    image: {image}")

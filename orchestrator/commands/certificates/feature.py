@@ -1,9 +1,13 @@
 """`certificates`."""
 
+from dataclasses import replace
+
 from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 _RESULT = "commands.certificates.cli:result"
+#: Not part of the role that only lists certificates.
+_OUTCOME = tuple(replace(rule, flag="renew") for rule in (*need.COMPARISON, *need.PROBE))
 
 
 FEATURE = Feature(
@@ -23,7 +27,7 @@ FEATURE = Feature(
             "commands.certificates.cli:replace_ca",
         ),
     ),
-    permissions={"certificates": (*need.FINDING, *need.LEASE, *need.COMPARISON, *need.PROBE)},
+    permissions={"certificates": (*need.FINDING, *need.LEASE, *_OUTCOME)},
     runs={
         "certificates-renew": Run(
             verification=Verification.AT_THE_END,

@@ -10,12 +10,17 @@ from orchestrator import suggest
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import StepParams
+from orchestrator.errors import Refused
 from orchestrator.maintenance.checks.model import CheckResult
 from orchestrator.maintenance.checks.preflight import BROKEN_SINCE_EARLIER_RUN
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.notes import RunBaseline
+from orchestrator.maintenance.verification.soak_steps import Soak
+from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
+
+_CHECKS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.name})
 
 
 def unfinished_run(kind: str, server: str) -> Contents | None:
@@ -34,6 +39,18 @@ def inherited_baseline(run: Contents) -> RunBaseline | None:
     begun = (step.read(StepParams) for step in run.plan.steps() if step.id in run.previous)
     changed = notes.changed_nodes(run.previous).union(step.node for step in begun if step.params.takes_out)
     return replace(baseline, changed_nodes=tuple(sorted(changed))) if baseline else None
+
+
+def refuse_if_unverified(run: Contents) -> None:
+    """Raise Refused if a run has changed nodes and then failed a check. For a command that finds no work left."""
+    baseline = inherited_baseline(run)
+    stopped_in = {step.action for step in run.plan.steps() if step.id in run.previous and step.id not in run.done}
+    if run.state == "failed" and baseline and baseline.changed_nodes and stopped_in & _CHECKS:
+        raise Refused(
+            f"run {run.run} left the cluster unhealthy, and has not been verified since",
+            remedy=f"to check again: {suggest.orchestrator('resume', run.run)}\n"
+            f"to drop that run: {suggest.orchestrator('undo', run.run, '--abandon')}",
+        )
 
 
 def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Finding]:

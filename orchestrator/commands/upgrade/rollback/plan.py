@@ -15,7 +15,7 @@ from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
-from orchestrator.errors import ApiUnreachable, LeaseLost
+from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost
 from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
@@ -54,13 +54,16 @@ class RollbackRequest:
 
 
 def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
-    """Suggest a rollback if an upgrade stopped because the only API server is down; else ""."""
+    """Suggest a rollback if an upgrade stopped because the only API server is down, or before any worker; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
     only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]
     api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
-    if not only or not api_down:
-        return ""
-    return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', only[0])}"
+    if only and api_down:
+        return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', only[0])}"
+    upgraded = {step.node for step in steps if step.id in previous}
+    if isinstance(err, GoalNotReached) and upgraded and upgraded.issubset(plan.control_planes):
+        return f"this run has upgraded no worker. For a rollback, see: {suggest.orchestrator('help rollback')}"
+    return ""
 
 
 def rollback(node: str, to: Version, kept: RollbackTarget | None, request: RollbackRequest) -> Plan:

@@ -390,7 +390,7 @@ def test_a_superseded_run_changes_nothing(operate):
     cluster = with_web()
     run = operate(cluster)
     with pytest.raises(Crash):
-        run(*REPLACE, life=Life(Death("effect", 3, "after")))
+        run(*REPLACE, life=Life(Death("effect", 6, "after")))  # the first three are probe pods
     first = json.loads(run("runs", "-o", "json").out)["runs"][0]["id"]
     run(*REPLACE)
     before = files_of(cluster)

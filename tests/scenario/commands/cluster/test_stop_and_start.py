@@ -340,7 +340,7 @@ def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
 
     assert "--skip-node cp-1 --skip-node node-1" in refused
     assert "office/notebook, disks/driver" in said
-    assert said.endswith("orchestrator cluster start --stage-timeout 1m")
+    assert "orchestrator cluster start --stage-timeout 1m Checked:" in said
     assert tainted == ["cp-1", "node-1"]
     assert placed == {"node-2"}
     assert state(cluster) == before

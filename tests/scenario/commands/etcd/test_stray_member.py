@@ -68,7 +68,8 @@ def test_replacement_stops_the_stray_before_anything_else(cluster, node):
 
     cluster.run(f"etcd replace-member {node} --yes")
 
-    assert [step.action for step in last_plan().steps()][:3] == ["member.stop", "member.stop", "etcd.snapshot"]
+    actions = [step.action for step in last_plan().steps()]
+    assert actions[:4] == ["cluster.baseline", "member.stop", "member.stop", "etcd.snapshot"]
     assert snapshot_source() != node
     assert json.loads(cluster.run("etcd status -o json").out)["troubles"] == []
 

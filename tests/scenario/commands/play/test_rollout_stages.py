@@ -89,6 +89,16 @@ def test_soak_starts_over_after_a_problem(clusters):
     assert (codes, clusters.started) == ([4, 20, 4, 4, 0], ["a", "b"])
 
 
+def test_workload_without_ready_pods_holds_the_soak(clusters):
+    stages, codes = (stage("a", soak_s=HOUR_S), stage("b")), []
+
+    for ready in (2, 1, 0):
+        clusters.ready_pods = ready
+        codes.append(clusters.call(*stages))
+
+    assert (codes, clusters.started) == ([4, 4, 20], ["a"])
+
+
 def test_problem_from_before_the_run_only_counts_after_it_has_recovered(clusters):
     stages, codes = (stage("a", soak_s=HOUR_S),), []
 

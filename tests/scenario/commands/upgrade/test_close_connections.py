@@ -65,6 +65,7 @@ def test_in_flight_requests_get_time_after_the_port_closes(host):
 @pytest.mark.parametrize(("word", "closes"), [("yes", True), ("no", False)])
 def test_connections_are_closed_during_kubeadm_only_if_enabled(host, word, closes):
     os.mkfifo(host.path("/enough"))
+    host.program("kubectl")
     host.write(f"{MANIFESTS}/kube-apiserver.yaml", static_pod("kube-apiserver", "--secure-port=7443"))
     host.program("sleep", "[ $(grep -c ^sleep /calls) != 7 ] || echo > /enough")
     host.program("kubeadm", f'[ "$1" != upgrade ] || timeout {LONG_S if closes else SHORT_S} cat /enough; exit 0')

@@ -280,7 +280,7 @@ def test_unreachable_node_is_removed_under_both_names(world, kubeconfig, flags):
 
     _, plan = remove(world, "node-1", *flags)
 
-    assert [step.action for step in plan.steps()] == ["remove.node"]
+    assert [step.action for step in plan.steps()] == ["cluster.baseline", "remove.node", "cluster.verify"]
 
 
 @pytest.mark.parametrize("flags", [["--accept", "ApplicationsAtRisk=default/db"], ["--despite", "default/db"]])

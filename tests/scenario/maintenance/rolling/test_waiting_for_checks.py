@@ -205,7 +205,7 @@ def test_alert_during_the_soak_keeps_the_other_nodes_in_service(operator):
     operator.configure(health_checks=[serve_alerts(operator.site, names)])
     late = At(("uncordon", "node-1"), lambda: operator.site.after(300.0, lambda: names.append("Late")))
 
-    with pytest.raises(GoalNotReached, match=r"cluster\.soak.*Late is firing"):
+    with pytest.raises(GoalNotReached, match=r"soak of node-1:\s+alerts: Late is firing"):
         operator.run(*REBOOT, "--canary", "1", "--soak", "10m", life=late)
 
 

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from orchestrator.kube.model import NodeCondition
+from orchestrator.kube.model import NodeCondition, Taint
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_incidents import (
     REBOOT,
@@ -51,7 +51,7 @@ def test_workload_that_the_new_api_server_crashes_stops_the_upgrade_before_any_w
 
     assert cordoned(site) == ["cp-1"]
     assert "shop/ingress has 0 of" in error
-    assert "upgrade rollback" in error
+    assert "help rollback" in error
 
 
 def test_soak_of_the_control_plane_catches_a_later_crash(cluster, site):
@@ -191,3 +191,28 @@ def test_renewal_that_breaks_a_workload_fails(cluster, site):
     site.after(20, lambda: crash(site, site.controller_of("default", "StatefulSet", "db")))
 
     assert "default/db has 0 of 2" in error_of(cluster.run("certificates renew --yes", code=30))
+
+
+@pytest.mark.parametrize(("taints", "code"), [((), 30), (("ToBeDeletedByClusterAutoscaler",), 0)])
+def test_worker_that_is_lost_during_a_renewal_counts_unless_it_is_being_removed(cluster, site, taints, code):
+    lost = {"ready": False, "taints": tuple(Taint(key=key, value="", effect="NoSchedule") for key in taints)}
+    site.after(20, lambda: site.change_node("node-2", **lost))
+
+    assert ("node-2 is not Ready" in error_of(cluster.run("certificates renew --yes", code=code))) is bool(code)
+
+
+def test_fault_that_appears_after_the_uncordon_is_found_at_the_end(cluster, site):
+    after_the_uncordon(site, "node-1", lambda: site.machines["node-1"].faults.update(udp=True), 5)
+
+    assert "node-1: a new pod cannot resolve names" in error_of(cluster.run(REBOOT, code=30))
+
+
+def test_retry_with_no_work_left_does_not_hide_a_failed_check(cluster, site):
+    after_the_uncordon(site, "node-2", lambda: site.machines["node-1"].faults.update(udp=True), 0)
+    cluster.run(UPGRADE, code=30)
+
+    assert "orchestrator resume" in cluster.run(UPGRADE, code=20).err
+
+    site.machines["node-1"].faults.clear()
+    cluster.run("resume last")
+    cluster.run(UPGRADE)

@@ -144,14 +144,14 @@ def test_workers_come_in_groups_then_control_plane_nodes_one_by_one_the_leader_l
     assert waves(subject) == [["node-1", "node-2"], ["node-3"], ["cp-2"], ["cp-3"], ["cp-1"]]
 
 
-def test_while_workers_are_out_of_service_the_next_nodes_install():
+def test_next_nodes_install_early_once_the_first_has_passed():
     names = ("cp-1", "cp-2")
     subject = plan(
         worker(reboot=True), worker("node-2", reboot=True), *(plane(name, reboot=True) for name in names), planes=names
     )
 
-    assert work(subject)[1:] == [["node-1", "node-2"], ["node-2", "cp-1"], ["cp-1"], ["cp-2"]]
-    assert [step.action for step in subject.waves[1].lanes[1].steps] == ["system.install"]
+    assert work(subject)[1:] == [["node-1"], ["node-2", "cp-1"], ["cp-1"], ["cp-2"]]
+    assert [step.action for step in subject.waves[2].lanes[1].steps] == ["system.install"]
     assert [steps(subject, node).count("system.install") for node in subject.nodes()] == [1, 1, 1, 1]
 
 
