@@ -26,7 +26,7 @@ from orchestrator.features import load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.playbooks.lock import PlaybookLease, PlaybookLock
-from orchestrator.maintenance.undo import undo, undo_or_abandon, undoes_everything, would_undo
+from orchestrator.maintenance.undo import has_begun_work, undo, undo_or_abandon, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
 
 DONE = 0
@@ -179,7 +179,7 @@ class App(Connection):
             self._dead_run = known.run if dead else None
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             idle = all(isinstance(each.decision, Done) for each in outcome.previews)
-            changes_stay = bool(known.previous) and not undoes_everything(known.plan.kind, plan)
+            changes_stay = has_begun_work(known) and not undoes_everything(known.plan.kind, plan)
             if idle and changes_stay and not known.ended and not abandon:
                 return replace(outcome, kept_open=known.run)
             if self.settings.dry_run is DryRun.NONE:

@@ -14,7 +14,7 @@ from orchestrator.features import Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
 from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
-_CORDON, _RETURN = "node.cordon", "node.return"
+_CORDON, _RETURN, _BASELINE = "node.cordon", "node.return", "cluster.baseline"
 #: The step with which a playbook undoes the run of its current command.
 _UNDO_COMMAND = "playbook.release"
 
@@ -59,6 +59,11 @@ def undoes_everything(kind: str, undo_plan: Plan) -> bool:
     return declared.undo != Run().undo or bool(undo_plan.waves)
 
 
+def has_begun_work(run: Contents) -> bool:
+    """Return whether a run has got further than recording its baseline."""
+    return any(step.id in run.previous and step.action != _BASELINE for step in run.plan.steps())
+
+
 def would_undo(run: str) -> bool:
     """Return whether undoing a run would change anything, according to its journal."""
     try:
@@ -85,7 +90,7 @@ def would_stay_open(run: str) -> bool:
     Raise Refused if the run is past the point at which it can be undone or abandoned.
     """
     known = journal.read(runs.directory(run))
-    if not known.previous or would_undo(run):
+    if not has_begun_work(known) or would_undo(run):
         return False
     if not run_kind(known.plan.kind).undo:
         return True

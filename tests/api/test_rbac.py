@@ -8,7 +8,14 @@ import pytest
 
 from lab.api import tier
 from orchestrator import features
+from orchestrator.engine.clock import SystemClock
+from orchestrator.engine.events import NullSink
+from orchestrator.errors import ApiForbidden
 from orchestrator.kube import permissions
+from orchestrator.kube.kubeconfig import choose
+from orchestrator.kube.model import PROBE_LABEL, DnsService
+from orchestrator.kube.probes import ApiProbes
+from orchestrator.kube.session import Session
 from tests.api.command import Command
 
 pytestmark = pytest.mark.api
@@ -233,3 +240,40 @@ def test_doctor_lists_what_is_missing(user):
     reported = " ".join(said.stdout.split())  # where lines end depends on the paths in it
     assert "create pods/eviction" in reported
     assert "list pods" in reported
+
+
+def probes_of(command):
+    return ApiProbes(Session(choose(str(command.kubeconfig), None)), SystemClock(), NullSink())
+
+
+def probe_objects(world):
+    paths = (f"/api/v1/namespaces/kube-system/{kind}?labelSelector={PROBE_LABEL}" for kind in ("pods", "services"))
+    return [item for path in paths for item in world.client.get(path)["items"]]
+
+
+@pytest.mark.essential
+def test_probe_works_with_its_role_under_restricted_pod_security(world, user):
+    probes = probes_of(user(permissions.manifests("status --probe")))
+    namespace, level = "/api/v1/namespaces/kube-system", "pod-security.kubernetes.io/enforce"
+    world.client.patch(namespace, {"metadata": {"labels": {level: "restricted"}}})
+    try:
+        assert probes.create_service("first", DnsService({"k8s-app": "kube-dns"}))
+        probes.create_pod("first", "n1", "pause:3.10")
+        other = probes.create_pod("second", "n2", "pause:3.10")
+
+        probes.delete("first")
+
+        assert [item["metadata"]["uid"] for item in probe_objects(world)] == [other]
+    finally:
+        probes.delete("second")
+        world.client.patch(namespace, {"metadata": {"labels": {level: None}}})
+
+
+@pytest.mark.essential
+def test_role_that_cannot_delete_a_probe_pod_creates_none(world, user):
+    probes = probes_of(user(_without("reboot", lambda rule: (rule.resource, rule.verb) == ("pods", "delete"))))
+
+    with pytest.raises(ApiForbidden, match="delete"):
+        probes.create_pod("first", "n1", "pause:3.10")
+
+    assert probe_objects(world) == []

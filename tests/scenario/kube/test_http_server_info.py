@@ -202,3 +202,15 @@ def test_unreadable_access_review_is_an_error_and_not_a_denial(server, about):
 
     with pytest.raises(FactUnreadable, match="this user"):
         about.denied(Rule("", "pods/eviction", "create"))
+
+
+def test_session_picks_up_credentials_that_a_run_has_renewed(tmp_path):
+    with ApiServer(tls=Certificates(tmp_path)) as server:
+        session = server.session(tmp_path, user={"token": jwt(exp=1234)})
+        assert ServerInfo(session, FakeClock()).credentials() == Credentials("token", 1234.0)
+        [file] = session.choice.files
+        file.write_text(file.read_text().replace(jwt(exp=1234), jwt(exp=5678)))
+
+        session.reload_credentials()
+
+        assert ServerInfo(session, FakeClock()).credentials() == Credentials("token", 5678.0)

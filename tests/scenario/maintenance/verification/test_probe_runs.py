@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.site_incidents import (
     after_the_reboot,
 )
@@ -75,3 +76,10 @@ def test_node_that_dns_waits_for_is_probed_after_its_uncordon(cluster, site):
 
     assert "cannot resolve names" in cluster.run("reboot cp-1 --yes", code=30).err
     assert not site.nodes["cp-1"].unschedulable
+
+
+def test_undo_closes_a_run_that_got_no_further_than_its_baseline(cluster):
+    with pytest.raises(Crash):
+        cluster.run(ONE, life=Life(Death("record", 2, "after")))
+
+    assert "cannot be reverted" not in cluster.run("undo last --yes").out

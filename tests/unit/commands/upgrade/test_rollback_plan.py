@@ -8,9 +8,10 @@ from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarge
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint
 from orchestrator.commands.upgrade.rollback.undo import undo
 from orchestrator.engine.plan import Lane, Plan, Wave
-from orchestrator.errors import ApiUnreachable, LeaseLost, Refused
+from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost, Refused
 from orchestrator.kube.versions import parse
 from tests.fakes import steps
+from tests.fakes.site_world import SiteWorld
 from tests.fakes.world import FLAGS
 
 OLD = parse("1.36.3")
@@ -131,6 +132,14 @@ def test_losing_the_only_api_server_suggests_a_rollback(err):
 )
 def test_other_failures_do_not_suggest_a_rollback(found, previous, err):
     assert rollback_hint(found, previous, err) == ""
+
+
+@pytest.mark.parametrize(("nodes", "is_suggested"), [({"cp-1"}, True), ({"cp-1", "node-1"}, False)])
+def test_unhealthy_cluster_suggests_a_rollback_until_a_worker_is_upgraded(tmp_path, nodes, is_suggested):
+    upgrade = SiteWorld(tmp_path).upgrade("1.37.2")
+    previous = {step.id: {} for step in upgrade.steps() if step.node in nodes}
+
+    assert ("help rollback" in rollback_hint(upgrade, previous, GoalNotReached("down", remedy="look"))) is is_suggested
 
 
 def test_missing_images_are_pulled_before_the_node_is_cordoned():
