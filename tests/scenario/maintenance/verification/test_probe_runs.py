@@ -80,6 +80,6 @@ def test_node_that_dns_waits_for_is_probed_after_its_uncordon(cluster, site):
 
 def test_undo_closes_a_run_that_got_no_further_than_its_baseline(cluster):
     with pytest.raises(Crash):
-        cluster.run(ONE, life=Life(Death("record", 2, "after")))
+        cluster.run(ONE, life=Life(Death("write", 3, "after")))
 
     assert "cannot be reverted" not in cluster.run("undo last --yes").out
