@@ -20,6 +20,7 @@ from orchestrator.commands.status import attention, metrics
 from orchestrator.commands.status import command as surveys
 from orchestrator.commands.status import output as tables
 from orchestrator.commands.status.fleet import show_fleet
+from orchestrator.commands.status.overview import StatusReport
 from orchestrator.commands.status.schema import ClusterStatus
 from orchestrator.commands.status.wait import wait_until_clear
 from orchestrator.kube.durations import duration
@@ -114,7 +115,7 @@ def status(
     _exit_on_problems(cluster, document, check=check or wait is not None)
 
 
-def _exit_on_problems(cluster: surveys.StatusReport, document: ClusterStatus, *, check: bool) -> None:
+def _exit_on_problems(cluster: StatusReport, document: ClusterStatus, *, check: bool) -> None:
     problems = []
     if failed := [each.node for each in document.probes if each.problem]:
         problems.append(f"the probe failed on {names(failed)}")
