@@ -43,17 +43,17 @@ def travel(request, journey):
     """Run one stage and its checks. If it fails, the journey stops there, unless `--keep-going` is given."""
 
     def perform(stage):
-        if not request.config.getoption("keep_going"):
-            request.session.shouldfail = "the journey stops at a failed stage"
         problems = journey.perform(stage)
         if problems:
             checks = dict.fromkeys(problem.check for problem in problems)
             request.node.user_properties += [(FAILED_CHECK, check) for check in checks]
             pytest.fail(_report(request, journey, stage, problems), pytrace=False)
-        request.session.shouldfail = False
         journey.finished = stage is request.module.STAGES[-1]
 
-    return perform
+    failures_before = request.session.testsfailed
+    yield perform
+    if request.session.testsfailed > failures_before and not request.config.getoption("keep_going"):
+        request.session.shouldfail = "the journey stops at a failed stage"
 
 
 def _report(request, journey, stage, problems):
