@@ -28,4 +28,4 @@ def decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
 def convert(value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False) -> T:
     """Do what `msgspec.convert` does. Thread-safe."""
     decoder(kind)  # msgspec keeps what it has found out on the classes, and does not inspect them again
-    return msgspec.convert(value, kind, strict=strict, from_attributes=from_attributes)  # noqa: TID251
+    return msgspec.convert(value, kind, strict=strict, from_attributes=from_attributes)  # noqa: TID251  already inspected

@@ -76,7 +76,7 @@ def verification_result(outcome: RunOutcome) -> tuple[dict[str, Any], str]:
     """Return what a run has checked: its JSON fields, and the lines that follow its result."""
     if not outcome.run or run_kind(outcome.plan.kind).verification is None:
         return {}, ""
-    from orchestrator.cli.verification import checked  # noqa: PLC0415
+    from orchestrator.cli.verification import checked  # noqa: PLC0415  slow to import
 
     return checked(outcome.run)
 

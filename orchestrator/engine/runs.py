@@ -166,19 +166,29 @@ def journals(listed: Iterable[RunSummary] | None = None) -> Iterator[Contents]:
             yield journal.read(directory(run.id))
 
 
+def journals_of(kind: str, server: str) -> list[Contents]:
+    """Return the readable journals of a cluster's runs of one kind, newest first."""
+    found = (run for run in _read_kind(kind) if run.plan.kind == kind and run.meta.get("server") == server)
+    return sorted(found, key=lambda run: (run.started, run.run), reverse=True)
+
+
+def _read_kind(kind: str) -> Iterator[Contents]:
+    """Yield the readable journals whose IDs begin like those of a kind, oldest first. No others are opened."""
+    for path in sorted(root().glob(f"{_PREFIXES.get(kind, kind)}-*"), key=lambda path: path.name):
+        with contextlib.suppress(BadUsage, FactUnreadable):
+            yield journal.read(path)
+
+
 def resumable(kind: str, server: str) -> str:
     """Return the last run of a kind that began to change a cluster, or its playbook, if it can be resumed; else ""."""
     stopped = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
-    of_kind = (run for run in journals() if run.plan.kind == kind and run.meta.get("server") == server)
-    return next((stopped.get(run.run, "") for run in of_kind if run.previous), "")
+    return next((stopped.get(run.run, "") for run in journals_of(kind, server) if run.previous), "")
 
 
 def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
     """Yield the plan of each run of a kind with the seconds that its steps took, oldest run first."""
-    for path in sorted(root().glob(f"{_PREFIXES.get(kind, kind)}-*"), key=lambda path: path.name):
-        with contextlib.suppress(BadUsage, FactUnreadable):
-            contents = journal.read(path)
-            yield contents.plan, contents.durations
+    for contents in _read_kind(kind):
+        yield contents.plan, contents.durations
 
 
 def resolve(name: str) -> str:

@@ -27,6 +27,7 @@ EXCLUSION_ANNOTATION = "kube-orchestrator.io/balancer-exclusion"
 CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 #: The label of probe pods and their Services. Its value says which step or command has created them.
 PROBE_LABEL = "kube-orchestrator.io/probe"
+DNS_PORT = 53
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
 KURED_LOCK = "weave.works/kured-node-lock"
 #: Source: the kubelet resets a container's back-off once it has run for this long.
@@ -433,7 +434,7 @@ class DnsService:
     """The Service of the cluster's DNS servers, in kube-system."""
 
     selector: Mapping[str, str]
-    target_port: int | str = 53  # on its pods, for TCP
+    target_port: int | str = DNS_PORT  # on its pods, for TCP
 
 
 @dataclass(frozen=True, slots=True)

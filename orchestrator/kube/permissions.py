@@ -18,6 +18,11 @@ def rules(group: str, resource: str, verbs: str, *, optional: bool = False, **wh
     return tuple(Rule(group, resource, verb, optional=optional, **where) for verb in verbs.split())
 
 
+def only_with(flag: str, *needed: Rule) -> tuple[Rule, ...]:
+    """Return permissions that a command only needs with a flag or a subcommand."""
+    return tuple(replace(rule, flag=flag) for rule in needed)
+
+
 CONTROLLERS = (
     *rules("apps", "deployments", "list"),
     *rules("apps", "statefulsets", "list"),

@@ -9,14 +9,13 @@ from typing import Any
 
 from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden
-from orchestrator.kube.model import PROBE_LABEL, DnsService
+from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, DnsService
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
 _PODS, _SERVICES = (f"/api/v1/namespaces/{SYSTEM_NAMESPACE}/{kind}" for kind in ("pods", "services"))
 #: The kubelet stops a probe pod after this long, and any later probe deletes it.
 LIFETIME_S = 600
-_DNS_PORT = 53
 
 
 class ApiProbes(ApiObjects):
@@ -27,12 +26,12 @@ class ApiProbes(ApiObjects):
         services = self.listed(_SERVICES, "k8s-app in (kube-dns,coredns)")
         for spec in (service["spec"] for service in services):
             for port in spec.get("ports") or ():
-                if spec.get("selector") and (port["port"], port["protocol"]) == (_DNS_PORT, "TCP"):
+                if spec.get("selector") and (port["port"], port["protocol"]) == (DNS_PORT, "TCP"):
                     return DnsService(spec["selector"], port["targetPort"])
         return None
 
     def create_service(self, owner: str, dns: DnsService) -> tuple[str, ...]:
-        port = {"port": _DNS_PORT, "targetPort": dns.target_port}
+        port = {"port": DNS_PORT, "targetPort": dns.target_port}
         spec = {"selector": dict(dns.selector), "ipFamilyPolicy": "PreferDualStack", "ports": [port]}
         return tuple(self._create(_SERVICES, "Service", owner, spec)["spec"]["clusterIPs"])
 

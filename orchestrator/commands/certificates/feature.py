@@ -1,13 +1,11 @@
 """`certificates`."""
 
-from dataclasses import replace
-
 from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 _RESULT = "commands.certificates.cli:result"
 #: Not part of the role that only lists certificates.
-_OUTCOME = tuple(replace(rule, flag="renew") for rule in (*need.COMPARISON, *need.PROBE))
+_OUTCOME = need.only_with("renew", *need.COMPARISON, *need.PROBE)
 
 
 FEATURE = Feature(

@@ -1,12 +1,10 @@
 """`etcd`."""
 
-from dataclasses import replace
-
 from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
 #: Not part of the role for backups.
-_OUTCOME = tuple(replace(rule, flag="restore") for rule in (*need.COMPARISON, *need.PROBE))
+_OUTCOME = need.only_with("restore", *need.COMPARISON, *need.PROBE)
 
 FEATURE = Feature(
     commands=(

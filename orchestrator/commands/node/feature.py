@@ -1,7 +1,5 @@
 """`node`."""
 
-from dataclasses import replace
-
 from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
@@ -27,7 +25,7 @@ FEATURE = Feature(
             *need.STORAGE_CHECKS,
             *need.DESCHEDULER,
             *need.PROBE,
-            *(replace(rule, flag="run") for rule in need.HEALTH),
+            *need.only_with("run", *need.HEALTH),
         )
     },
     runs={

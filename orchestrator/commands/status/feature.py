@@ -1,7 +1,5 @@
 """`status`."""
 
-from dataclasses import replace
-
 from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
@@ -9,7 +7,7 @@ _PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbu
 #: Without a namespace, so that `status` needs only one role.
 _LOCK = need.rules(*need.LEASE_KIND, "get", name=need.NAME, optional=True)
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
-_PROBE = tuple(replace(rule, flag="--probe") for rule in need.PROBE)
+_PROBE = need.only_with("--probe", *need.PROBE)
 _KUBEADM = need.rules("", "configmaps", "get", name="kubeadm-config", optional=True)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.engine.plan import StepFacts
-from orchestrator.kube.model import DnsService, Pod
+from orchestrator.kube.model import DNS_PORT, DnsService, Pod
 from orchestrator.shell import script
 
 PAUSE_IMAGE = define("pause-image", script(__file__, "pause_image.sh"), 30.0)
@@ -26,7 +26,6 @@ _FAILURES = {
     SERVICE: "a new pod cannot reach a new Service, so the node's Service rules may be stale",
     UPSTREAM: "a new pod cannot resolve names outside the cluster",
 }
-_DNS_PORT = 53
 _MAX_PEERS = 3
 
 
@@ -55,7 +54,7 @@ class NetworkRequest:
     check: str
     kind: str
     addresses: tuple[str, ...] = ()
-    port: int = _DNS_PORT
+    port: int = DNS_PORT
 
     @property
     def arguments(self) -> tuple[str, str, str]:
@@ -70,7 +69,7 @@ def network_requests(
     yield NetworkRequest(DNS, "dns")
     yield NetworkRequest(UPSTREAM, "upstream")
     peers = sorted({address for pod in dns_pods if pod.node != node for address, _ in pod.endpoints})
-    port = dns.target_port if isinstance(dns.target_port, int) else _DNS_PORT
+    port = dns.target_port if isinstance(dns.target_port, int) else DNS_PORT
     for family in ("", _IPV6):
         if addresses := _of_family(peers, family)[:_MAX_PEERS]:
             yield NetworkRequest(OTHER_NODES + family, "tcp", addresses, port)

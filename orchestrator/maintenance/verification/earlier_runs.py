@@ -25,8 +25,7 @@ _CHECKS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.n
 
 def unfinished_run(kind: str, server: str) -> Contents | None:
     """Return the cluster's last run of this kind, if it stopped in the middle of a step."""
-    of_kind = (run for run in runs.journals() if run.plan.kind == kind and run.meta.get("server") == server)
-    last = next((run for run in of_kind if run.done), None)
+    last = next((run for run in runs.journals_of(kind, server) if run.done), None)
     if last is None or last.ended:
         return None
     was_in_a_step = any(step.id in last.previous and step.id not in last.done for step in last.plan.steps())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -73,8 +73,8 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
 
 
 def _each_node(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
-    ends_of_control_plane = _ends_of_control_plane(plan)
     batches = {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _changed_nodes(wave))}
+    ends_of_control_plane = _ends_of_control_plane(plan, batches)
     last_batch = max(batches, default=None)
     for number, original in enumerate(plan.waves):
         wave = Wave(tuple(_with_probe(lane, request) for lane in original.lanes))
@@ -105,15 +105,13 @@ def _changed_nodes(wave: Wave) -> tuple[str, ...]:
     return tuple(changed)
 
 
-def _ends_of_control_plane(plan: Plan) -> set[int]:
+def _ends_of_control_plane(plan: Plan, batches: Iterable[int]) -> set[int]:
     """Return the waves that finish a control plane's upgrade, which replaces kube-proxy and CoreDNS everywhere."""
     control_planes = plan.control_planes
     ends: set[int] = set()
     latest = -1
-    for number, wave in enumerate(plan.waves):
-        if not _changed_nodes(wave):
-            continue
-        steps = (step for lane in wave.lanes if lane.node in control_planes for step in lane.steps)
+    for number in batches:
+        steps = (step for lane in plan.waves[number].lanes if lane.node in control_planes for step in lane.steps)
         if any(step.action in _CHANGE_COMPONENTS for step in steps):
             ends.discard(latest)
             ends.add(number)
