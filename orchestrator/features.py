@@ -55,6 +55,8 @@ class Verification(Enum):
     AT_THE_END = auto()
     #: At the end too, but no probe runs beforehand: the cluster may be broken, and the operator in a hurry.
     AFTER_A_REPAIR = auto()
+    #: The run leaves the cluster stopped, so it only records the baseline.
+    BY_A_LATER_RUN = auto()
 
 
 class Run(NamedTuple):
@@ -64,7 +66,8 @@ class Run(NamedTuple):
         "maintenance.drain.plan:undo"  # (run, plan, previous) -> the plan that undoes the run; "" if there is none
     )
     maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
-    verification: Verification | None = None  # None unless the run changes hosts, and leaves the cluster running
+    verification: Verification | None = None  # None unless the run changes hosts
+    reverses: str = ""  # (plan, server) -> the journal of the run whose baseline this one has to reach again, or None
     undoes_hosts: bool = False  # undoing such maintenance also reverts what was installed on hosts
     knows_all_nodes: bool = False  # such a run recorded the hosts of all nodes
     changes_ca: bool = False  # the run replaces the CA in the kubeconfig

@@ -9,9 +9,10 @@ from orchestrator.cli.output import say
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
-from orchestrator.features import Verification
+from orchestrator.features import Verification, load, run_kind
 from orchestrator.maintenance.forecast.command import displaced_workloads
 from orchestrator.maintenance.verification.earlier_runs import inherited_baseline, refuse_if_unverified, unfinished_run
+from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.output import verification_lines, verification_of
 from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
 from orchestrator.operations import App
@@ -21,23 +22,35 @@ from orchestrator.output import bodies
 def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
     """Return the plan with the checks that the settings ask for."""
     settings = roll_settings()
-    unfinished = None if mode is Verification.AFTER_A_REPAIR else unfinished_run(plan.kind, app.session.server)
-    if unfinished and not plan.nodes():
-        refuse_if_unverified(unfinished)
-        return plan
-    earlier = inherited_baseline(unfinished) if unfinished else None
-    if unfinished and earlier and not app.settings.quiet:
-        say(f"What has broken since run {unfinished.run} began still counts.")
-        say(f"To drop that run: {suggest.orchestrator('undo', unfinished.run, '--abandon')}")
     request = VerificationRequest(
         mode=mode,
         timeout_s=settings.recovery_timeout_s or None,
         probes_enabled=bool(settings.probe_pods),
         checks=settings.enabled_checks,
         displaced=displaced_workloads(app, plan),
-        earlier=earlier,
+        earlier=_earlier_baseline(app, plan, mode),
     )
     return with_verification(plan, request)
+
+
+def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline | None:
+    """Return the baseline of the run that this one reverses or repeats."""
+    if find_reversed := run_kind(plan.kind).reverses:
+        reversed_run = load(find_reversed)(plan, app.session.server)
+        return inherited_baseline(reversed_run) if reversed_run else None
+    if mode in (Verification.AFTER_A_REPAIR, Verification.BY_A_LATER_RUN):
+        return None
+    unfinished = unfinished_run(plan.kind, app.session.server)
+    if unfinished is None:
+        return None
+    if not plan.nodes():
+        refuse_if_unverified(unfinished)
+        return None
+    earlier = inherited_baseline(unfinished)
+    if earlier and not app.settings.quiet:
+        say(f"What has broken since run {unfinished.run} began still counts.")
+        say(f"To drop that run: {suggest.orchestrator('undo', unfinished.run, '--abandon')}")
+    return earlier
 
 
 def checked(run: str) -> tuple[dict[str, Any], str]:

@@ -127,6 +127,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "etcd.defragmented": _defragmented,
     "etcd.reserved": "{node}: WARNING: {why}",
     "rebuild.silent": "{node}: {why}",
+    "probe.left": "{why}",
     "power.late": "starting the next stage, although these are not ready yet: {why}",
 }
 

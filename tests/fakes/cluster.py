@@ -663,7 +663,7 @@ class FakeView:
         return Workload(
             *names,
             controller.deployment,
-            controller.replicas,
+            len(self._cluster.controlled(controller)) if owner.kind == "DaemonSet" else controller.replicas,
             ready,
             selector=selector,
             ordered=ordered,

@@ -104,7 +104,8 @@ def stop(
     app = application(common)
     request = power.prepare_stop(app, options, say, warn)
     dry = common.dry_run is not DryRunChoice.NONE
-    outcome = _run(app, planner.stop(request), output.stop_text(request, verbose=dry or common.verbose))
+    plan = perform.verified(app, planner.stop(request))
+    outcome = _run(app, plan, output.stop_text(request, verbose=dry or common.verbose))
     more = output.document([(each, None) for each in request.record.applications])
     if dry:
         table = f"The cluster would be stopped{perform.suffix(app)}."

@@ -14,15 +14,16 @@ from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.cluster import checks, order
-from orchestrator.commands.cluster.api_steps import START, STOP, start_command
+from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes, start_command
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_notes
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
 from orchestrator.commands.cluster.survey import CLOCK_S, PowerSurvey, survey
 from orchestrator.engine import journal, runs
+from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Blocked
+from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
@@ -222,3 +223,15 @@ def check_not_superseded(app: Connection, run: str) -> None:
             remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
             f"only if you want to {'stop' if is_stop else 'start'} it again: {again}",
         )
+
+
+def stop_before(start: Plan, server: str) -> Contents | None:
+    """Return the run that stopped the cluster, if this machine has its journal, and if all nodes are started."""
+    if any(step.params.absent for step in start.steps_of(UntaintNodes.Params)):
+        return None
+
+    def stop_times(plan: Plan) -> set[float]:
+        return {step.params.record.at for step in plan.steps_of(WriteRecord.Params)}
+
+    stops = reversed(runs.journals_of(STOP, server))
+    return next((stop for stop in stops if stop_times(stop.plan) & stop_times(start)), None)

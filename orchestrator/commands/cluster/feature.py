@@ -37,12 +37,14 @@ FEATURE = Feature(
     },
     runs={
         "cluster-stop": Run(
+            verification=Verification.BY_A_LATER_RUN,
             undo="commands.cluster.plan:undo",
             resume="commands.cluster.cli:resume",
             undo_result="commands.cluster.cli:undo_result",
         ),
         "cluster-start": Run(
             verification=Verification.AFTER_A_REPAIR,
+            reverses="commands.cluster.command:stop_before",
             undo="",
             resume="commands.cluster.cli:resume",
             result="commands.cluster.cli:result",

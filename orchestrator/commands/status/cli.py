@@ -66,7 +66,7 @@ FAILED = 20
     exits={
         0: "The cluster was read",
         11: None,
-        FAILED: "With --check or --wait: something needs attention. With --probe: a probe failed",
+        FAILED: "With --check or --wait: something needs attention. With --probe: a probe failed, or none could run",
     },
 )
 def status(
@@ -119,6 +119,8 @@ def _exit_on_problems(cluster: StatusReport, document: ClusterStatus, *, check: 
     problems = []
     if failed := [each.node for each in document.probes if each.problem]:
         problems.append(f"the probe failed on {names(failed)}")
+    elif document.probes and not any(each.passed for each in document.probes):
+        problems.append("no node could be probed")
     if check:
         if hint := attention.hint(cluster):
             say(f"hint: {hint}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterator, Mapping
 
+from orchestrator.cli.output import warn
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.status.schema import ProbeShape
 from orchestrator.maintenance.probe.facts import BASIC_CHECKS, ProbeResult
@@ -17,7 +18,10 @@ def probe_nodes(app: Connection) -> dict[str, ProbeResult]:
     """Probe all nodes that can take pods. `status` reports the others anyway."""
     nodes = [node for node in app.writer.nodes() if not node.problems]
     prober = Prober(app.writer, app.clock, f"status-{secrets.token_hex(8)}")
-    return prober.probe(nodes, {node.name: BASIC_CHECKS for node in nodes})
+    results = prober.probe(nodes, {node.name: BASIC_CHECKS for node in nodes})
+    if prober.cleanup_warning:
+        warn(prober.cleanup_warning)
+    return results
 
 
 def probe_shapes(results: Mapping[str, ProbeResult]) -> list[ProbeShape]:

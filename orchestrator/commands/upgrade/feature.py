@@ -32,6 +32,7 @@ FEATURE = Feature(
         ),
         "rollback": Run(
             verification=Verification.AFTER_A_REPAIR,
+            reverses="maintenance.verification.earlier_runs:unfinished_upgrade",
             undo="commands.upgrade.rollback.undo:undo",
             undoes_hosts=True,
             maintenance=True,

@@ -35,7 +35,7 @@ class ProbeResult(StepFacts, frozen=True, kw_only=True):
     passed: tuple[str, ...] = ()
     failed: dict[str, str] = {}  # check -> its error
     not_checked: str = ""  # why the other checks could not run
-    unreachable: bool = False  # that reason is that the host could not be asked
+    unreachable: bool = False  # that reason is that the host or its runtime could not be asked
     needs_workloads: bool = False  # it failed for lack of DNS servers or a webhook, whose pods may wait for an uncordon
 
     @property
@@ -111,6 +111,13 @@ def required_checks(before: Mapping[str, ProbeResult], node: str) -> frozenset[s
     passed = {check for result in before.values() for check in result.passed}
     failed = {check for result in before.values() for check in result.failed}
     return frozenset(own.passed).union(passed - failed)
+
+
+def nodes_to_retry(results: Mapping[str, ProbeResult]) -> set[str]:
+    """Return the nodes whose failure may be chance. A check that fails on several nodes, and passes on none, is not."""
+    passed = {check for result in results.values() for check in result.passed}
+    expected = BASIC_CHECKS if len(results) == 1 else passed
+    return {node for node, result in results.items() if not expected.isdisjoint(result.failed)}
 
 
 def why_limited(before: ProbeResult) -> str:

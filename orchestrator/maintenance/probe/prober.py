@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.clock import Clock
@@ -62,6 +63,8 @@ class Prober:
     owner: str  # labels the objects
     guard: Callable[[], None] = lambda: None  # raises if the probe has to stop
     start_s: float = START_S
+    #: Why objects could not be deleted. That says nothing about the nodes, and a later probe deletes them.
+    cleanup_errors: list[ApiError] = field(default_factory=list)
 
     def probe(self, nodes: Sequence[Node], checks: Mapping[str, Collection[str]]) -> dict[str, ProbeResult]:
         """Run each node's checks once."""
@@ -76,7 +79,25 @@ class Prober:
             targets = self._create_service()  # first, so that its rules are in place when the pods have started
             return run_all(nodes, lambda name: self._probe_node(nodes[name], checks[name], targets))
         finally:
+            self.clean_up()
+
+    def clean_up(self) -> None:
+        """Delete all objects of this owner."""
+        self.cleanup_errors.clear()
+        try:
             self.writer.probes().delete(self.owner)
+        except ApiError as err:
+            self.cleanup_errors.append(err)
+
+    @property
+    def cleanup_warning(self) -> str:
+        """What to tell the user if objects are left; "" if none is."""
+        if not self.cleanup_errors:
+            return ""
+        command = suggest.kubectl(
+            "delete", "pods,services", "-n", SYSTEM_NAMESPACE, "-l", f"{PROBE_LABEL}={self.owner}"
+        )
+        return f"a probe was not cleaned up: {self.cleanup_errors[0]}. To delete it: {command}"
 
     def _create_service(self) -> _Targets:
         dns = None
@@ -103,7 +124,7 @@ class Prober:
     def _try_pod(self, node: Node, checks: Collection[str], targets: _Targets) -> ProbeResult:
         found = sections(self.writer.ask(node.name, facts.PAUSE_IMAGE, node.container_runtime))
         if not found.text("image"):
-            return ProbeResult(not_checked="the runtime's pause image is unknown")
+            return ProbeResult(not_checked="the runtime's pause image is unknown", unreachable=True)
         uid = self.writer.probes().create_pod(self.owner, node.name, found.text("image"))
         started = self._wait_for_start(uid)
         if START not in started.passed:

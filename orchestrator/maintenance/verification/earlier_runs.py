@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from orchestrator import suggest
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.plan import StepParams
+from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import Refused
 from orchestrator.maintenance.checks.model import CheckResult
 from orchestrator.maintenance.checks.preflight import BROKEN_SINCE_EARLIER_RUN
@@ -30,6 +30,13 @@ def unfinished_run(kind: str, server: str) -> Contents | None:
         return None
     was_in_a_step = any(step.id in last.previous and step.id not in last.done for step in last.plan.steps())
     return last if was_in_a_step or last.state == "failed" else None
+
+
+def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
+    """Return the upgrade whose damage a rollback has to repair, unless it leaves some of that upgrade in place."""
+    upgrade = unfinished_run("upgrade", server)
+    baseline = inherited_baseline(upgrade) if upgrade else None
+    return upgrade if baseline and set(baseline.changed_nodes) <= set(rollback.nodes()) else None
 
 
 def inherited_baseline(run: Contents) -> RunBaseline | None:

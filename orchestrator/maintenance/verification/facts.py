@@ -17,6 +17,7 @@ _HARMLESS_RESTARTS = 1
 STABLE_S = 30.0
 #: Source: the cluster autoscaler and Karpenter set these before they drain a node and delete its machine.
 _REMOVAL_TAINTS = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
+_KEEP_PODS_RUNNING = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController")
 
 
 class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -46,8 +47,8 @@ def cluster_health(
     keys = {workload.uid: workload_key(workload) for workload in workloads}
     wanted: Counter[str] = Counter()
     for workload in workloads:
-        if workload.kind in ("ReplicaSet", "StatefulSet", "ReplicationController"):
-            wanted[keys[workload.uid]] += workload.wanted or 0
+        if workload.kind in _KEEP_PODS_RUNNING and workload.wanted is not None:
+            wanted[keys[workload.uid]] += workload.wanted
     members: dict[str, list[Pod]] = {key: [] for key in wanted}
     daemons: dict[str, dict[str, str]] = {}
     for pod in pods:

@@ -37,6 +37,7 @@ class HealthSummary(StepFacts, frozen=True, kw_only=True):
     nodes: int = 0
     workloads: int = 0
     ignored: tuple[str, ...] = ()
+    deleted: tuple[str, ...] = ()  # nodes that the run had changed
     not_compared: str = ""  # why there was no comparison
 
 

@@ -46,7 +46,8 @@ def verification_of(run: Contents) -> VerificationShape | None:
     not_checked += [f"probe on {names(nodes, 3)}: {why}" for why, nodes in limited.items()]
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
-    deleted = [f"{node}: deleted during the run" for node in notes.noted_nodes(run.previous, notes.DELETED)]
+    gone = sorted({*notes.noted_nodes(run.previous, notes.DELETED), *summary.deleted})
+    deleted = [f"{node}: deleted during the run" for node in gone]
     return VerificationShape(checked=checked, ignored=[*deleted, *summary.ignored], not_checked=not_checked)
 
 

@@ -45,6 +45,8 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
     first = next(plan.steps())
     if request.mode is Verification.EACH_NODE:
         waves = [*_check_earlier_run(plan, request), *_each_node(plan, request)]
+    elif request.mode is Verification.BY_A_LATER_RUN:
+        waves = list(plan.waves)
     else:
         final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
         waves = [*plan.waves, _wave(_next_to(list(plan.steps())[-1], final, request))]
@@ -130,7 +132,8 @@ def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
 def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
     """Give the lane's own health checks the same time. The user's checks have their own timeout."""
     if step.action == Soak.name:
-        return replace(step, params=msgspec.structs.replace(step.params, recovery_s=request.timeout_s))
+        params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)
+        return replace(step, params=params, timeout_s=step.timeout_s if request.timeout_s else None)
     if step.action == HealthGate.name and not step.params.custom:
         return replace(step, timeout_s=request.timeout_s)
     return step

@@ -14,7 +14,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.checks.ask import first_results
 from orchestrator.maintenance.checks.model import HealthCheck
 from orchestrator.maintenance.health.excuses import FirstRevisions
-from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult
+from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.facts import Regression, crash_looping, with_earlier
@@ -48,7 +48,7 @@ class RecordBaseline(RunOnce):
         api_may_be_down: bool = False
         checks: tuple[HealthCheck, ...] = ()
         displaced: tuple[str, ...] = ()
-        earlier: RunBaseline | None = None  # that of an unfinished run of the same command
+        earlier: RunBaseline | None = None  # that of the run which this one repeats or reverses
 
     def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
         probes = step.params.probes_enabled and step.params.probed
@@ -65,7 +65,10 @@ class RecordBaseline(RunOnce):
             if not (params.api_may_be_down or isinstance(err, ApiForbidden)):
                 raise
             why = str(err) if isinstance(err, ApiForbidden) else "the API was not available before the run"
-            run.note(notes.BASELINE, replace(baseline, unread=why))
+            if params.earlier and params.earlier.health:
+                run.note(notes.BASELINE, replace(params.earlier, probes_enabled=params.probes_enabled))
+            else:
+                run.note(notes.BASELINE, replace(baseline, unread=why))
             return
         results = [result for result in first_results(writer, params.checks) if not result.error]
         health = replace(health, checks=check_problems(results))
@@ -79,18 +82,22 @@ class RecordBaseline(RunOnce):
         run.note(notes.BASELINE, replace(baseline, health=health, probes=probes, checks=checks))
 
     def _probe(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
+        earlier = (params.earlier and params.earlier.probes) or {}
         if not params.probes_enabled or params.probed is None:
-            return None
+            return earlier or None
         nodes = writer.nodes()
         wanted = {node.name for node in nodes if not node.problems}.intersection(params.probed)
         if params.probes_sample:
             wanted.update(node.name for node in sample_of(nodes))
         elif params.probed and not wanted:  # new nodes are compared with one that exists
             wanted.update(node.name for node in sample_of(nodes)[:1])
-        earlier = (params.earlier and params.earlier.probes) or {}
         results = {name: result for name, result in earlier.items() if START in result.passed}
         chosen = [node for node in nodes if node.name in wanted and node.name not in results]
-        results |= run_probes(writer, run, chosen, dict.fromkeys(wanted, ALL_CHECKS))
+        checks = dict.fromkeys(wanted, ALL_CHECKS)
+        results |= run_probes(writer, run, chosen, checks)
+        # One lost packet must not turn off a check for the whole run.
+        outliers = nodes_to_retry(results)
+        results |= run_probes(writer, run, [node for node in chosen if node.name in outliers], checks)
         return results or None
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:
@@ -116,12 +123,14 @@ class ProbeNode(RunOnce):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         verifier = Verifier(writer, run, self.tools)
         # If no other node takes pods, the pod network's own controllers may be waiting for this one.
-        if any(map(_takes_pods, writer.nodes())):
+        probed = writer.node(step.node)
+        if any(_takes_pods_of(node, probed) for node in writer.nodes()):
             verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
 
 
-def _takes_pods(node: Node) -> bool:
-    return not (node.unschedulable or node.problems) and all(each.effect == "PreferNoSchedule" for each in node.taints)
+def _takes_pods_of(node: Node, probed: Node) -> bool:
+    is_tolerated = all(taint.effect == "PreferNoSchedule" or taint in probed.taints for taint in node.taints)
+    return is_tolerated and not node.unschedulable and not node.problems
 
 
 class VerifyCluster(RunOnce):

@@ -27,6 +27,7 @@ from orchestrator.text import elapsed
 #: Without a baseline, requests that still fail after this long are put down to the cluster's network policies, if it
 #: has any. Source: client-go's reflectors, such as kube-proxy's, take up to a minute to return to an API server.
 POLICY_AFTER_S = 90.0
+_NO_TIMEOUT_S = 3600.0
 
 
 def run_probes(
@@ -37,12 +38,16 @@ def run_probes(
     if not nodes and not may_have_objects(run.previous(), owner):
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
+    timeout_s = run.step.timeout_s or _NO_TIMEOUT_S
+    start_s = max(min(START_S, timeout_s), timeout_s / 10)  # slow nodes only need a longer `recovery-timeout`
+    prober = Prober(writer, run.clock, owner, run.waiting, start_s)
     if not nodes:
-        writer.probes().delete(owner)
-    results = Prober(writer, run.clock, owner, run.waiting, min(START_S, run.step.timeout_s or START_S)).probe(
-        nodes, checks
-    )
-    run.note(owner, ProbeMark())
+        prober.clean_up()
+    results = prober.probe(nodes, checks)
+    if prober.cleanup_warning:
+        run.emit("probe.left", level="warning", why=prober.cleanup_warning)
+    else:
+        run.note(owner, ProbeMark())
     return results
 
 
@@ -65,6 +70,7 @@ class Verifier:
         )
         self.summary = HealthSummary(not_compared=self.baseline.unread)
         self.passed_nodes: set[str] = set()  # they are not probed again
+        self._passed_anywhere: set[str] = set()  # checks that no policy forbids, since all probe pods are alike
 
     def compare(self) -> list[Regression]:
         """Compare the whole cluster with the baseline."""
@@ -83,6 +89,7 @@ class Verifier:
             nodes=len(now.nodes),
             workloads=sum(1 for key, each in now.workloads.items() if each.wanted and key in before.workloads),
             ignored=tuple(f"{each.text}: {each.excuse}" for each in found if each.excuse),
+            deleted=tuple(sorted(set(self._expected.changed_nodes) - now.nodes.keys())),
         )
         return [each for each in found if not each.excuse]
 
@@ -101,7 +108,9 @@ class Verifier:
             else:
                 self._pass(name, ProbeResult())
         found = []
-        for name, result in run_probes(self._writer, self._run, [n for n in nodes if n.name in checks], checks).items():
+        results = run_probes(self._writer, self._run, [node for node in nodes if node.name in checks], checks)
+        self._passed_anywhere.update(check for result in results.values() for check in result.passed)
+        for name, result in results.items():
             if cordoned and result.needs_workloads:
                 continue
             if result.unreachable and name in (before or ()):
@@ -116,6 +125,8 @@ class Verifier:
 
     def _policy_explains(self, result: ProbeResult) -> bool:
         if self.baseline.probes is not None or START in result.failed or result.needs_workloads:
+            return False
+        if not self._passed_anywhere.isdisjoint(result.failed):
             return False
         patience_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
         return self._run.clock.now() - self._began >= patience_s and may_be_blocked_by_policy(self._writer)

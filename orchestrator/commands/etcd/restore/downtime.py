@@ -34,7 +34,11 @@ def workload_downtime(reader: ClusterReader, snapshot: VerifiedSnapshot) -> str:
 def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]) -> str:
     """Compare the running pods with the keys and values of the pods in a snapshot."""
     serving = {_PREFIX + pod.key.encode(): pod for pod in pods if pod.ready and not pod.mirror}
-    unchanged = {key for key, value in stored if key in serving and _is_same_pod(serving[key], value)}
+    unchanged, encrypted = set(), False
+    for key, value in stored:
+        if key in serving and _is_same_pod(serving[key], value):
+            unchanged.add(key)
+            encrypted = encrypted or form_of(value) == "encrypted"
     affected = {_workload(pod) for key, pod in serving.items() if key not in unchanged}
     surviving = {_workload(serving[key]) for key in unchanged}
     parts = []
@@ -42,6 +46,8 @@ def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]
         parts.append(f"{names(down, _MAX_NAMES)} (all pods have changed since the snapshot)")
     if reduced := sorted(affected & surviving):
         parts.append(f"some failed requests for {names(reduced, _MAX_NAMES)}")
+    if encrypted:
+        parts.append("unknown for pods that kept their names, because the snapshot's pods are encrypted")
     return "; ".join(parts) or "none expected; the snapshot has all running pods"
 
 

@@ -93,6 +93,12 @@ def test_deleted_node_is_skipped_and_not_counted(cluster, site):
     assert "node-3: deleted during the run" in text
 
 
+def test_finished_node_that_is_deleted_is_reported(cluster, site):
+    after_the_reboot(site, "node-2", lambda: site.remove_node("node-1"))
+
+    assert "node-1: deleted during the run" in cluster.run(REBOOT).out
+
+
 def test_printed_command_accepts_one_workload(cluster, site, screen):
     tenant = site.add_controller("StatefulSet", "tenant", "app", 1, on=["node-3"])
     after_the_reboot(site, "node-1", lambda: crash(site, tenant))
@@ -116,3 +122,9 @@ def test_accepted_subject_passes_the_checks_of_its_node(cluster, site, fault, su
     cluster.run(REBOOT, code=30)
 
     assert "accepted" in cluster.run(f"resume last --accept Unhealthy={subject}").out
+
+
+def test_worker_that_was_down_before_the_run_is_only_reported(cluster, site):
+    site.change_node("node-3", ready=False)
+
+    assert "node-3 is not Ready" in cluster.run("reboot node-1 --yes --max-unavailable 2").out

@@ -216,3 +216,18 @@ def test_retry_with_no_work_left_does_not_hide_a_failed_check(cluster, site):
     site.machines["node-1"].faults.clear()
     cluster.run("resume last")
     cluster.run(UPGRADE)
+
+
+def test_start_is_compared_with_the_cluster_before_its_stop(cluster, site):
+    cluster.run("cluster stop --yes")
+    site.change_node("node-2", conditions={"DiskPressure": NodeCondition("True", "")})
+
+    assert "--accept Unhealthy=node-2" in error_of(cluster.run("cluster start --yes", code=30))
+
+
+def test_rollback_that_leaves_the_upgrades_damage_fails(cluster, site):
+    ingress = site.add_deployment("shop", "ingress", 2, on=WORKERS)
+    after_the_new_api_server(site, lambda: crash(site, ingress))
+    cluster.run(f"{UPGRADE} --trial", code=30)
+
+    assert "shop/ingress has 0 of" in error_of(cluster.run("upgrade rollback --yes", code=30))

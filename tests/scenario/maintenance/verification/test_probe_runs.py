@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from orchestrator.kube.model import Taint
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.site_incidents import (
     after_the_reboot,
@@ -33,10 +34,43 @@ def test_check_that_failed_before_the_run_is_not_required(cluster, site):
 
 def test_restore_behind_a_network_policy_succeeds_and_says_so(cluster, site):
     site.add_policy("kube-system", {})
-    site.machines["node-1"].faults["udp"] = True
+    for machine in site.machines.values():
+        machine.faults["udp"] = True
     cluster.run("etcd backup")
 
     assert "network policy" in not_checked(cluster, "etcd restore last --yes")
+
+
+def test_network_policy_is_no_excuse_for_what_works_on_other_nodes(cluster, site):
+    site.add_policy("kube-system", {})
+    site.machines["node-1"].faults["udp"] = True
+    cluster.run("etcd backup")
+
+    assert "node-1: a new pod cannot" in cluster.run("etcd restore last --yes", code=30).err
+
+
+def test_brief_failure_in_the_baseline_turns_off_no_check(cluster, site):
+    site.machines["node-1"].faults["udp"] = True
+    site.after(1.8, site.machines["node-1"].faults.clear)
+
+    assert not_checked(cluster) == ""
+
+
+def test_failed_cleanup_is_only_a_warning(cluster, site):
+    site.forbidden.add("delete_probes")
+
+    assert "delete pods,services" in cluster.run(ONE).err
+
+
+def test_node_is_probed_before_its_uncordon_if_all_nodes_have_its_taint(cluster, site):
+    cluster.run("drain node-1 --ignore-daemonsets")
+    cluster.run("uncordon node-1")
+    for name in site.nodes:
+        site.change_node(name, taints=(Taint(key="pool", value="", effect="NoSchedule"),))
+    after_the_reboot(site, "node-1", lambda: site.machines["node-1"].faults.update(udp=True))
+
+    assert "cannot resolve names" in cluster.run(ONE, code=30).err
+    assert site.nodes["node-1"].unschedulable
 
 
 def test_setting_turns_probes_off(cluster, site):

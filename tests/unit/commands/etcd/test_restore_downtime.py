@@ -18,7 +18,7 @@ PODS = [
     ("values", "expected"),
     [
         ([b"uid-0 198.19.0.0", b"uid-1 198.19.0.1"], "none expected"),
-        ([b"k8s:enc:aescbc:v1:key:x"] * 2, "none expected"),
+        ([b"k8s:enc:aescbc:v1:key:x"] * 2, "unknown"),
         ([b"uid-0 198.19.0.0"], "some failed requests for shop/db"),
         ([b"older-uid 198.19.0.0", b"uid-1 198.19.7.7"], "shop/db (all pods"),
     ],

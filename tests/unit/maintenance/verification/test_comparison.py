@@ -98,6 +98,13 @@ def test_daemon_only_counts_on_a_changed_node():
     assert verdicts(health(), now) == [("shop/agent", "created during the run")]
 
 
+def test_daemon_set_without_pods_is_down_unless_it_wants_none():
+    before = health(pod(AGENT), workloads=[AGENT])
+
+    assert verdicts(before, health(workloads=[AGENT])) == [("shop/agent", "stops")]
+    assert verdicts(before, health(workloads=[replace(AGENT, wanted=0)])) == []
+
+
 def test_static_pod_only_counts_if_it_crashes_and_a_bare_pod_never():
     crashing = pod(ready=False, controller=None, waiting_reason="CrashLoopBackOff")
 

@@ -10,6 +10,7 @@ from orchestrator.maintenance.probe.facts import (
     UPSTREAM,
     ProbeResult,
     network_requests,
+    nodes_to_retry,
     parse_network,
     required_checks,
     why_limited,
@@ -58,3 +59,10 @@ def test_only_what_passed_before_is_required(node, required):
 def test_missing_internet_access_is_not_worth_a_line():
     assert why_limited(ProbeResult(failed={UPSTREAM: "SERVFAIL"})) == ""
     assert "SERVFAIL" in why_limited(ProbeResult(failed={DNS: "SERVFAIL"}))
+
+
+def test_baseline_is_only_repeated_where_a_failure_may_be_chance():
+    good, bad = ProbeResult(passed=("DNS",)), ProbeResult(failed={"DNS": "no response"})
+
+    assert nodes_to_retry({"a": good, "b": bad}) == nodes_to_retry({"b": bad}) == {"b"}
+    assert nodes_to_retry({"a": bad, "b": bad}) == set()

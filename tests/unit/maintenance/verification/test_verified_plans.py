@@ -53,3 +53,9 @@ def test_unfinished_run_is_checked_before_another_node_is_touched(plan, changed,
 
 def test_empty_plan_stays_empty():
     assert verified(Plan("reboot", "reboot", ())).waves == ()
+
+
+def test_run_that_stops_the_cluster_only_records_a_baseline(plan):
+    first, *rest = verified(plan, Verification.BY_A_LATER_RUN).steps()
+
+    assert (first.action, first.params.probed, rest) == ("cluster.baseline", None, list(plan.steps()))
