@@ -42,7 +42,7 @@ def _bench(args: argparse.Namespace) -> int:
     with new_cluster("bench-verify", Shape(1, 2)) as access, tempfile.TemporaryDirectory(prefix="bench-") as home:
         application.deploy(access, replicas=2, needed=0, hook=False)
         faults.deploy_agent(access)
-        env = environ(access, Path(home))
+        env = environ(access, Path(home)) | {"KUBECONFIG": str(access.cluster.kubeconfig)}
         costs = table(
             ("whole run, s", "baseline, s", "probes, s", "comparisons, s", "added per node, s"),
             [_cost(access, env) for _ in range(_RUNS)],
