@@ -28,14 +28,21 @@ def unfinished_run(kind: str, server: str) -> Contents | None:
     last = next((run for run in runs.journals_of(kind, server) if run.done), None)
     if last is None or last.ended:
         return None
-    was_in_a_step = any(step.id in last.previous and step.id not in last.done for step in last.plan.steps())
-    return last if was_in_a_step or last.state == "failed" else None
+    return last if _stopped_in(last) or last.state == "failed" else None
+
+
+def _stopped_in(run: Contents) -> set[str]:
+    """Return the actions of the steps that have begun, and have not finished."""
+    return {step.action for step in run.plan.steps() if step.id in run.previous and step.id not in run.done}
 
 
 def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
     """Return the upgrade whose damage a rollback has to repair, unless it leaves some of that upgrade in place."""
     upgrade = unfinished_run("upgrade", server)
-    baseline = inherited_baseline(upgrade) if upgrade else None
+    # In any other step, a node may be drained. The rollback keeps its cordon, so some pods may have no node.
+    if upgrade is None or _stopped_in(upgrade).isdisjoint({VerifyCluster.name, Soak.name}):
+        return None
+    baseline = inherited_baseline(upgrade)
     return upgrade if baseline and set(baseline.changed_nodes) <= set(rollback.nodes()) else None
 
 
@@ -50,8 +57,7 @@ def inherited_baseline(run: Contents) -> RunBaseline | None:
 def refuse_if_unverified(run: Contents) -> None:
     """Raise Refused if a run has changed nodes and then failed a check. For a command that finds no work left."""
     baseline = inherited_baseline(run)
-    stopped_in = {step.action for step in run.plan.steps() if step.id in run.previous and step.id not in run.done}
-    if run.state == "failed" and baseline and baseline.changed_nodes and stopped_in & _CHECKS:
+    if run.state == "failed" and baseline and baseline.changed_nodes and _stopped_in(run) & _CHECKS:
         raise Refused(
             f"run {run.run} left the cluster unhealthy, and has not been verified since",
             remedy=f"to check again: {suggest.orchestrator('resume', run.run)}\n"

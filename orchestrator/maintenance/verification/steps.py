@@ -66,7 +66,10 @@ class RecordBaseline(RunOnce):
                 raise
             why = str(err) if isinstance(err, ApiForbidden) else "the API was not available before the run"
             if params.earlier and params.earlier.health:
-                run.note(notes.BASELINE, replace(params.earlier, probes_enabled=params.probes_enabled))
+                unchanged = tuple(check for check in params.earlier.checks if replace(check, path="") in params.checks)
+                run.note(
+                    notes.BASELINE, replace(params.earlier, probes_enabled=params.probes_enabled, checks=unchanged)
+                )
             else:
                 run.note(notes.BASELINE, replace(baseline, unread=why))
             return

@@ -89,7 +89,7 @@ class Verifier:
             nodes=len(now.nodes),
             workloads=sum(1 for key, each in now.workloads.items() if each.wanted and key in before.workloads),
             ignored=tuple(f"{each.text}: {each.excuse}" for each in found if each.excuse),
-            deleted=tuple(sorted(set(self._expected.changed_nodes) - now.nodes.keys())),
+            deleted=tuple(sorted((before.nodes.keys() - now.nodes.keys()).intersection(self._expected.changed_nodes))),
         )
         return [each for each in found if not each.excuse]
 
