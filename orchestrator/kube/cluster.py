@@ -15,7 +15,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.engine.events import Sink, report_retries
 from orchestrator.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound
-from orchestrator.kube import discovery, evictions, watch, wire, wireevictions, wirescheduling
+from orchestrator.kube import discovery, evictions, longhorn, watch, wire, wireevictions, wirescheduling
 from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
@@ -42,7 +42,7 @@ from orchestrator.kube.model import (
     Webhook,
     Workload,
 )
-from orchestrator.kube.policy_engines import identity_engine, is_foreign_policy
+from orchestrator.kube.policy_engines import ISTIO, identity_engine, is_foreign_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.startup import STARTING, StartupDetector
@@ -172,9 +172,10 @@ class ApiReader:
 
     def policy_engines(self) -> tuple[str, ...]:
         served = discovery.discover(self, roots=("/apis",)).types
-        if engines := {identity_engine(kind.group) for kind in served} - {""}:
-            return tuple(sorted(engines))
-        return tuple(k.full_name for k in served if is_foreign_policy(k.group, k.name) and self._may_exist(k))
+        engines = sorted({identity_engine(kind.group) for kind in served} - {""})
+        if engines in ([], [ISTIO]):  # the others apply to every pod anyway
+            engines += [k.full_name for k in served if is_foreign_policy(k.group, k.name) and self._may_exist(k)]
+        return tuple(engines)
 
     def _may_exist(self, kind: discovery.ResourceType) -> bool:
         """Return False only if the cluster is known to have no object of this kind."""
@@ -206,6 +207,15 @@ class ApiReader:
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
         return tuple(v.fact() for v in self._in("", "/api/v1", "persistentvolumes", wirescheduling.VolumeObject))
+
+    def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
+        try:
+            return longhorn.last_replicas(
+                self._in("", longhorn.API, "settings", longhorn.SettingObject),
+                self._in("", longhorn.API, "replicas", longhorn.ReplicaObject),
+            )
+        except ApiNotFound:
+            return {}
 
     def webhooks(self) -> tuple[Webhook, ...]:
         return tuple(hook for configuration in self._webhook_configurations() for hook in configuration.facts())

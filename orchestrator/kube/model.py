@@ -94,6 +94,22 @@ class PodStorage:
     name: str  # the name of the PVC, the path on the node, or else the name of the volume
 
 
+class EmptyDirContent(Enum):
+    """What an emptyDir volume seems to hold."""
+
+    DATA = "data"
+    REPLICATED = "replicated"  # data that the workload's other pods also have
+    SCRATCH = "scratch"
+
+
+@dataclass(frozen=True, slots=True)
+class EmptyDirMount:
+    """A place where a container can write to an emptyDir volume."""
+
+    path: str
+    content: EmptyDirContent
+
+
 @dataclass(frozen=True, slots=True)
 class Pod:
     """One pod."""
@@ -137,6 +153,8 @@ class Pod:
     restarts: int = 0  # the highest restart count of its containers
     readiness_probe: bool = False  # a container has a readiness probe
     crashed: bool = False  # the previous run of one of its containers ended by itself within minutes
+    empty_dir_mounts: tuple[EmptyDirMount, ...] = ()
+    in_istio: bool = False  # it has Istio's sidecar, is in its ambient mesh, or is one of its components
 
     @property
     def key(self) -> str:
@@ -416,6 +434,7 @@ class Workload:
     selector: Selector | None = None  # None if unknown
     ordered: bool = False  # a StatefulSet with the podManagementPolicy OrderedReady
     revision: str = ""  # changes with the pod template of a StatefulSet or a DaemonSet, but not with its scale
+    partition: int = 0  # the pods of a StatefulSet with a lower ordinal keep their revision
 
 
 @dataclass(frozen=True, slots=True)
@@ -493,7 +512,7 @@ class PersistentVolume:
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """An admission webhook that runs in the cluster and must respond before a pod is created."""
+    """An admission webhook that runs in the cluster and is called before a pod is created."""
 
     name: str
     namespace: str  # of its Service
@@ -501,3 +520,4 @@ class Webhook:
     namespaces: Selector = field(default_factory=Selector)  # whose pods it admits
     pods: Selector = field(default_factory=Selector)
     conditional: bool = False  # `matchConditions` exclude more pods. Only the API server evaluates them
+    required: bool = True  # pods are rejected while it is down

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
+ISTIO = "Istio"
 #: API groups of software that derives the identity of every pod from its labels, with or without a policy.
 #: Source: Cilium, `pkg/labelsfilter`; Istio, `PodCache.labelFilter`; the CRDs of the other meshes.
 _IDENTITY_GROUPS = {
     "cilium.io": "Cilium",
-    "istio.io": "Istio",
+    "istio.io": ISTIO,
     "linkerd.io": "Linkerd",
     "kuma.io": "Kuma",
     "consul.hashicorp.com": "Consul",
@@ -28,3 +30,13 @@ def identity_engine(group: str) -> str:
 def is_foreign_policy(group: str, resource: str) -> bool:
     """Return whether the resource is a kind of network policy other than NetworkPolicy."""
     return group != "networking.k8s.io" and bool(_POLICY_RESOURCES.search(resource))
+
+
+def is_in_istio(labels: Mapping[str, str], annotations: Mapping[str, str]) -> bool:
+    """Return whether a pod has a proxy that Istio configures by the pod's labels."""
+    # Source: Istio, "Resource Annotations": the injector sets the first, and the CNI plugin the second. The labels are
+    # those of gateways, which are not always injected.
+    is_proxied = (
+        "sidecar.istio.io/status" in annotations or annotations.get("ambient.istio.io/redirection") == "enabled"
+    )
+    return is_proxied or "istio" in labels or "service.istio.io/canonical-name" in labels

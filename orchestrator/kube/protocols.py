@@ -120,8 +120,11 @@ class KubeReader(Protocol):
     def volumes(self) -> tuple[PersistentVolume, ...]:
         """List all PersistentVolumes."""
 
+    def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
+        """Return node -> the volumes for whose last replica Longhorn blocks its drain."""
+
     def webhooks(self) -> tuple[Webhook, ...]:
-        """List the admission webhooks that run in the cluster and are required to create pods."""
+        """List the admission webhooks that run in the cluster and admit new pods."""
 
     def webhook_services(self) -> frozenset[tuple[str, str]]:
         """Return the namespace and the name of each Service behind an admission webhook, whatever it admits."""

@@ -273,7 +273,16 @@ class FailurePolicy(Wire):
     rules: list[FailureRule] | None = None
 
 
+class PartitionedUpdate(Wire):
+    partition: int = 0
+
+
+class UpdateStrategy(Wire):
+    rolling_update: PartitionedUpdate | None = None
+
+
 class WorkloadSpec(Wire):
+    update_strategy: UpdateStrategy | None = None
     replicas: int | None = None
     template: Template | None = None
     parallelism: int | None = None
@@ -347,6 +356,7 @@ class WorkloadObject(Wire):
         annotations = meta.annotations or {}
         created, lock = epoch(meta.creation_timestamp) or 0.0, annotations.get(KURED_LOCK, "")
         pods = status.replicas or status.current_number_scheduled
+        rolling = spec.update_strategy.rolling_update if spec.update_strategy else None
         return Workload(
             kind, meta.namespace, meta.name, meta.uid, meta.controller(), wanted, ready, lock, status.failure, created,
             pods, spec.template.spec.node_name if spec.template else "",
@@ -354,6 +364,7 @@ class WorkloadObject(Wire):
             ordered=kind == "StatefulSet" and spec.pod_management_policy == "OrderedReady",
             # Source: apps/v1, `DeprecatedTemplateGeneration`: the API server counts a DaemonSet's templates there.
             revision=status.update_revision or annotations.get("deprecated.daemonset.template.generation", ""),
+            partition=rolling.partition if rolling else 0,
         )  # fmt: skip
 
 

@@ -10,7 +10,17 @@ from typing import Any
 import msgspec
 
 from orchestrator.decoding import decoder
-from orchestrator.kube.model import CRASH_LOOP_S, MOVE_ANNOTATION, MoveRecord, Pod, PodStorage, Toleration
+from orchestrator.kube.empty_dirs import content_of
+from orchestrator.kube.model import (
+    CRASH_LOOP_S,
+    MOVE_ANNOTATION,
+    EmptyDirMount,
+    MoveRecord,
+    Pod,
+    PodStorage,
+    Toleration,
+)
+from orchestrator.kube.policy_engines import is_in_istio
 from orchestrator.kube.scheduling import HostPort, Scheduling
 from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity, read_move
 from orchestrator.kube.wirescheduling import NULL, read_scheduling
@@ -247,6 +257,8 @@ class PodObject(Wire):
             grace_s=30.0 if own_grace is None else float(own_grace),
             mirror="kubernetes.io/config.mirror" in (meta.annotations or {}),
             empty_dir=any(v.empty_dir is not None for v in self.spec.volumes or ()),
+            empty_dir_mounts=self._empty_dir_mounts(),
+            in_istio=is_in_istio(meta.labels or {}, meta.annotations or {}),
             waiting_reason=reason,
             waiting_message=message,
             created=epoch(meta.creation_timestamp) or 0.0,
@@ -272,6 +284,15 @@ class PodObject(Wire):
             crashed=any(c.crashed for c in status.container_statuses or ()),
             readiness_probe=any(c.readiness_probe is not None for c in self.spec.all_containers),
         )
+
+    def _empty_dir_mounts(self) -> tuple[EmptyDirMount, ...]:
+        volumes = {volume.name for volume in self.spec.volumes or () if volume.empty_dir is not None}
+        if not volumes:
+            return ()
+        mounts = (mount for container in self.spec.containers or () for mount in container.mounts)
+        written = {mount.mount_path: mount.name for mount in mounts if mount.name in volumes and not mount.read_only}
+        labels, annotations = self.metadata.labels or {}, self.metadata.annotations or {}
+        return tuple(EmptyDirMount(path, content_of(name, path, labels, annotations)) for path, name in written.items())
 
     def _move(self) -> MoveRecord | None:
         """Return how the pod left its ReplicaSet. The record is void if the pod has its labels again."""

@@ -239,7 +239,7 @@ class WebhooksObject(Wire):
         return [(service.namespace, service.name) for service in services if service]
 
     def facts(self) -> list[Webhook]:
-        """Return the webhooks in the cluster that are required to create pods."""
+        """Return the webhooks in the cluster that admit new pods."""
         return [
             Webhook(
                 hook.name,
@@ -248,9 +248,10 @@ class WebhooksObject(Wire):
                 _fact(hook.namespace_selector) or Selector(),
                 _fact(hook.object_selector) or Selector(),
                 conditional=bool(hook.match_conditions),
+                required=hook.failure_policy == "Fail",
             )
             for hook in self.webhooks or ()
-            if (service := hook.client_config.service) and hook.failure_policy == "Fail"
+            if (service := hook.client_config.service)
             if any(rule.admits_pods for rule in hook.rules or ())
         ]
 

@@ -11,6 +11,7 @@ from orchestrator.kube.wire import Wire
 _SYSTEM_DIRECTORIES = (
     *("/dev/", "/proc/", "/run/", "/sys/", "/var/run/"),  # sockets, devices and kernel state
     "/var/log/",
+    "/var/lib/kubelet/plugins/",  # the sockets of CSI drivers
     *("/etc/localtime/", "/etc/timezone/", "/usr/share/zoneinfo/", "/etc/machine-id/", "/lib/modules/"),
 )
 #: Source: core/v1 HostPathType.
@@ -19,6 +20,7 @@ _SPECIAL_FILES = frozenset({"Socket", "CharDevice", "BlockDevice"})
 
 class VolumeMount(Wire):
     name: str = ""
+    mount_path: str = ""
     read_only: bool = False
 
 

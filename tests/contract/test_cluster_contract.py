@@ -634,6 +634,7 @@ def test_what_moves_depend_on_is_read_for_one_namespace(harness):
         (harness.namespace, "shop"),
     ]
     assert harness.reader.policy_engines() == ()
+    assert harness.reader.last_replicas() == {}
     assert harness.reader.deployments("elsewhere") == ()
 
 

@@ -119,6 +119,7 @@ class FakeCluster:
         self.fixed_keys = set()  # labels that a policy makes immutable
         self.fixed_labels = set()  # namespaces in which a policy refuses changes of labels
         self.volumes = []
+        self.last_replicas = {}
         self.webhooks = []
         self.webhook_services = set()
         self.namespaces = {}
@@ -697,6 +698,10 @@ class FakeView:
     def volumes(self):
         with self._asked("volumes"):
             return tuple(self._cluster.volumes)
+
+    def last_replicas(self):
+        with self._asked("last_replicas"):
+            return self._cluster.last_replicas
 
     def webhooks(self):
         with self._asked("webhooks"):

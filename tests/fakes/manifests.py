@@ -188,3 +188,8 @@ def custom_resource(group, kind):
         "metadata": metadata,
         "spec": spec,
     }
+
+
+def empty_dir(name, path):
+    container = {"name": "c", "volumeMounts": [{"name": name, "mountPath": path}]}
+    return {"volumes": [{"name": name, "emptyDir": {}}], "containers": [container]}

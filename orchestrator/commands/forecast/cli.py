@@ -108,8 +108,8 @@ def forecast(
 ) -> None:
     """Show the impact of a drain, reboot, removal or power loss on each workload. Nothing is changed.
 
-    The impact is one of: data loss, blocked, unknown, delayed, downtime, rescheduled, stays. Every command that drains
-    nodes makes the same forecast first, and refuses to start on "data loss" or "blocked".
+    The impact is one of: data loss, blocked, unknown, delayed, downtime, degraded, rescheduled, stays. Every command
+    that drains nodes makes the same forecast first. On "data loss" or "blocked", it refuses to start without a flag.
     """
     selection.check()
     accepted_names(accept, (), limited=[AT_RISK])

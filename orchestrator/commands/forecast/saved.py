@@ -140,6 +140,9 @@ class ClusterFiles:
     def _volumes(self) -> tuple[PersistentVolume, ...]:
         return tuple(self._read("PersistentVolume", "", wirescheduling.VolumeObject, wirescheduling.VolumeObject.fact))
 
+    def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
+        raise ApiForbidden("Longhorn's replicas are not read from files", remedy="run the forecast on the cluster")
+
     def webhooks(self) -> tuple[Webhook, ...]:
         shape = wirescheduling.WebhooksObject
         configurations = [hooks for kind, group in WEBHOOKS for hooks in self._read(kind, group, shape, shape.facts)]

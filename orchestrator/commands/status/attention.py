@@ -54,7 +54,7 @@ def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
         FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in seen.nodes if n.shut_out),
         FindingKind.KUBELET_NOT_SUPPORTED: tuple(n.node.name for n in seen.nodes if n.skew in unsupported),
         FindingKind.ETCD_NOT_HEALTHY: (seen.etcd.health.value,) if unhealthy else (),
-        FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(s.budget.key for s in seen.blocking_budgets),
+        FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(s.budget.key for s in seen.blocking_budgets if not s.on_demand),
         FindingKind.BUDGETS_OVERLAP: tuple(f"{o.namespace}/{'+'.join(o.budgets)}" for o in seen.overlapping),
         FindingKind.PODS_MISSING: tuple(
             f"{m.application.identity.namespace}/{m.application.identity.name}" for m in seen.missing

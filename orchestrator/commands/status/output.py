@@ -195,6 +195,7 @@ def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows:
         f"PDB {s.budget.key} ({s.budget.rule}) blocks evictions: {s.why}"
         + (f"; not ready: {names(s.unready)}" if s.unready else "")
         for s in sorted(seen.blocking_budgets, key=lambda s: not s.never)
+        if not s.on_demand
     ]
     overlapping = [
         f"PDBs {' and '.join(o.budgets)} in {o.namespace} overlap, so {count(len(o.pods), 'pod')} cannot be evicted"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from orchestrator.cluster.facts.emulation import Trial
@@ -20,6 +20,9 @@ from orchestrator.maintenance.checks.model import CheckResult
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.eviction.budgets import ClosedBudget, closed, with_missing_pods
 from orchestrator.maintenance.eviction.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
+from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.forecast.lookup import Lookup
+from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 
 #: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
 MOVE_S = 900.0
@@ -76,6 +79,7 @@ class BlockingBudget:
     why: str  # the reason, with the PDB's numbers
     never: bool  # as configured, the PDB can never allow an eviction
     unready: tuple[str, ...]  # the keys of its unready pods
+    on_demand: bool = False  # an operator opens it after a cordon, so it needs no attention
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +220,7 @@ def overview(
         applications=found,
         static_pods=sum(p.mirror for p in live),
         finished_pods=len(everything) - len(live),
-        blocking_budgets=blocking_budgets,
+        blocking_budgets=_with_operators(blocking_budgets, ClusterFacts((), everything, workloads=owned)),
         overlapping=overlapping,
         unready=tuple(sorted((p for p in live if not p.ready), key=lambda p: p.key)),
         etcd=_etcd(live, ordered, answers=etcd_answers),
@@ -299,6 +303,17 @@ def _budgets(
     )
     overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(together.items()))
     return tuple(s for s in blocking_budgets if s), tuple(overlapping)
+
+
+def _with_operators(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> tuple[BlockingBudget, ...]:
+    """Mark the PDBs that are closed on purpose."""
+    if not blocking:
+        return ()
+    lookup, why = Lookup(facts), "its operator opens it during a drain"
+    return tuple(
+        replace(each, why=why, never=False, on_demand=True) if opens_on_demand(lookup, each.budget) else each
+        for each in blocking
+    )
 
 
 _Label = tuple[str, str, str]

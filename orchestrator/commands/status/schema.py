@@ -115,6 +115,7 @@ class BudgetShape(Shape):
     never: bool  # Whether the PDB allows no eviction even if all its pods are healthy.
     why: str  # Why it allows no eviction.
     unready_pods: list[str]  # Its pods that are not ready.
+    on_demand: bool  # An operator opens it during a drain, so it needs no attention.
 
 
 class OverlapShape(Shape):

@@ -248,7 +248,7 @@ def _address_outages(address: ApiAddress | None, plan: Plan) -> list[str]:
 
 def _workload_downtime(findings: Sequence[Finding]) -> str:
     if down := _workloads(findings, "ApplicationsDown", AT_RISK):
-        return names(down, _MAX_NAMES)
+        return ", ".join(down)
     if unknown := _workloads(findings, "ApplicationsUnknown"):
         return f"possible for {names(unknown, _MAX_NAMES)}"
     if any(finding.check in ("ForecastIncomplete", "PodsRefused") for finding in findings):

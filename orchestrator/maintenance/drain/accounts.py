@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from orchestrator.kube.workloads import ApplicationKey, replicated
-from orchestrator.maintenance.drain.waits import WAITING_FOR, waiting_for_new_pod
+from orchestrator.maintenance.drain.waits import POD_LIST, waiting_for_new_pod
 from orchestrator.maintenance.eviction.budgets import explained
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ class ApplicationAccount:
     def why(self) -> str:
         """What pods wait for while no eviction is allowed."""
         if self.others is None:
-            return f"{WAITING_FOR}the list of the workload's other pods"
+            return POD_LIST
         return waiting_for_new_pod([self.identity.name], "the last one")
 
     @property

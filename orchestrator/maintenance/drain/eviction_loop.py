@@ -30,7 +30,7 @@ from orchestrator.maintenance.eviction.handling import EVICTION, Handling
 from orchestrator.maintenance.eviction.moved_pods import serves
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.output.text import count
-from orchestrator.text import NAMES, elapsed
+from orchestrator.text import NAMES, elapsed, names
 
 if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
@@ -87,6 +87,9 @@ class NodeDrain:
         handled = {pod.uid: (pod, handlings.get(pod.key, EVICTION)) for pod in pods}
         relabeled = {uid: (pod, how) for uid, (pod, how) in handled.items() if how.relabels and serves(pod)}
         held = {uid: State.MOVING if how.moves_first else State.HELD for uid, (_, how) in relabeled.items()}
+        if State.MOVING in held.values():
+            held |= {uid: State.DEFERRED for uid, (_, how) in handled.items() if how.goes_down}
+        self._spared: list[str] = []  # the deferred pods that stay, because a move has failed
         self._queue = EvictionQueue(
             pods,
             budgets=() if step.params.disable_eviction else judged.budgets,
@@ -116,7 +119,8 @@ class NodeDrain:
         self._follows_budgets = False
         self._follows_pods: set[str] = set()
         self._reads = 0
-        self._explanations = Explanations(writer, step.node, self._queue, pods, workers, run.clock)
+        on_demand = {key for key, how in handlings.items() if how.opens_on_demand}
+        self._explanations = Explanations(writer, step.node, self._queue, pods, workers, run.clock, on_demand)
         self._reported: object = None
         self._report_at = now + REPORT_S
         self._heartbeat_at = now + HEARTBEAT_S
@@ -216,6 +220,7 @@ class NodeDrain:
 
     def _send_evictions(self, now: float) -> None:
         self._mover.advance(now)
+        self._start_next_phase(now)
         if self._requester:
             self._requester.advance(now)
         for namespace in self._queue.namespaces_to_read(now):
@@ -231,6 +236,15 @@ class NodeDrain:
                 self._evict_after_pause(pod, min(RESYNC_S, self._waits_end - now))
             else:
                 self._evict(pod)
+
+    def _start_next_phase(self, now: float) -> None:
+        """After a failed move, the node stays cordoned. A pod that can only run here would then stay down."""
+        for pod in self._queue.next_phase():
+            if self._mover.kept and not self._handlings[pod.key].has_room:
+                self._queue.keep(pod.uid)
+                self._spared.append(pod.key)
+            else:
+                self._queue.let_go(pod.uid, now)
 
     def _evict_after_pause(self, pod: Pod, pause_s: float) -> None:
         def pause() -> Callable[[], None]:
@@ -390,7 +404,10 @@ class NodeDrain:
         return GoalNotReached("\n".join(lines), remedy=self._explanations.remedy(progress))
 
     def _kept_lines(self) -> list[str]:
-        return [f"  {name}: {why}" for name, (_, why) in self._mover.kept.items()]
+        lines = [f"  {name}: {why}" for name, (_, why) in self._mover.kept.items()]
+        if self._spared:
+            lines.append(f"  also kept, for lack of another node: {names(self._spared)}")
+        return lines
 
     def _replacements_failed(self) -> GoalNotReached:
         pods = [key for keys, _ in self._mover.kept.values() for key in keys]

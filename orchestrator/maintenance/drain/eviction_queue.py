@@ -26,7 +26,7 @@ from orchestrator.maintenance.drain.accounts import (
     Replacing,
     application_accounts,
 )
-from orchestrator.maintenance.drain.waits import RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
+from orchestrator.maintenance.drain.waits import MOVES_FIRST, RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
 from orchestrator.maintenance.eviction.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
 from orchestrator.maintenance.eviction.filters import kept
 from orchestrator.maintenance.eviction.moved_pods import deployment_of, original_labels
@@ -45,6 +45,7 @@ class State(StrEnum):
 
     MOVING = "moving"  # waits for its replacement to become ready
     HELD = "held"  # waits for its turn to leave its Services
+    DEFERRED = "deferred"  # its workload will be down, so it waits for the moves, whose new pods may need it
     WAITING = "waiting"
     ASKED = "asked"
     REQUESTED = "requested"  # has an EvictionRequest, and waits for its responders
@@ -52,12 +53,13 @@ class State(StrEnum):
     LEAVING = "leaving"
     GONE = "gone"
     DENIED = "denied"
-    KEPT = "kept"  # not evicted, because its replacement fails
+    KEPT = "kept"  # not evicted, because a replacement fails
 
 
-#: What pods wait for while they leave their Services.
+#: What pods wait for because of moves.
 _MOVES = {
     State.HELD: f"{WAITING_FOR}maxSurge to allow another pod to leave its Services",
+    State.DEFERRED: MOVES_FIRST,
     State.QUIET: f"{WAITING_FOR}in-flight requests to finish",
 }
 
@@ -128,7 +130,7 @@ class EvictionQueue:
         ask_again: bool = False,  # also evict pods that are terminating, to change their grace period
         skip_wait_s: int = 0,  # do not wait for pods whose grace period ended longer ago than this; 0 waits for all
         replacing: Replacing | None = None,
-        held: Mapping[str, State] | None = None,  # UID -> MOVING or HELD, for the pods that stay until `let_go`
+        held: Mapping[str, State] | None = None,  # UID -> the state of the pods that stay until `let_go`
         now: float,
     ) -> None:
         self._items: dict[str, _Item] = {}
@@ -170,21 +172,27 @@ class EvictionQueue:
                 self._enqueue(item)
 
     def let_go(self, uid: str, now: float, *, waits: bool = True) -> None:
-        """Evict a pod that was moving or held, as soon as its PDB allows it.
+        """Evict a pod that was moving, held or deferred, as soon as its PDB allows it.
 
         Unless it `waits`, it does not wait for replacements of its workload: it has already done so.
         """
         item = self._items[uid]
-        if item.state in (State.MOVING, State.HELD):
+        if item.state in (State.MOVING, State.HELD, State.DEFERRED):
             if not waits:
                 item.application = None
             self._move(item, State.WAITING, now)
             self._enqueue(item)
 
     def keep(self, uid: str) -> None:
-        """Do not evict a pod that was moving."""
-        if self._items[uid].state is State.MOVING:
+        """Do not evict a pod that was moving or deferred."""
+        if self._items[uid].state in (State.MOVING, State.DEFERRED):
             self._move(self._items[uid], State.KEPT)
+
+    def next_phase(self) -> list[Pod]:
+        """Return the deferred pods, once no pod waits for its replacement. Each needs `let_go` or `keep`."""
+        if self._count[State.MOVING] or not self._count[State.DEFERRED]:
+            return []
+        return [item.pod for item in self._items.values() if item.state is State.DEFERRED]
 
     def waited_for_replacement(self, pod: Pod) -> bool:
         """Return whether the pod had to wait for its PDB or its workload, until a new pod became ready."""
@@ -320,7 +328,7 @@ class EvictionQueue:
             return True
         if item.state in (State.REQUESTED, State.QUIET) and change.pod.deleting_since is not None:
             self._granted(item, now)
-        elif item.state in (State.WAITING, State.MOVING, State.HELD, State.KEPT):
+        elif item.state in (State.WAITING, State.MOVING, State.HELD, State.DEFERRED, State.KEPT):
             if change.pod.deleting_since is not None and not self._ask_again:
                 self._move(item, State.LEAVING, now)
             elif item.state is State.WAITING:

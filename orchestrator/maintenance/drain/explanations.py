@@ -12,7 +12,7 @@ from orchestrator.kube.causes import Cause, find_causes, find_warnings, remedies
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.eviction_queue import EvictionQueue, Progress, Waiting
-from orchestrator.maintenance.eviction.budgets import closed, with_missing_pods
+from orchestrator.maintenance.eviction.budgets import closed, opening_on_demand, with_missing_pods
 from orchestrator.maintenance.eviction.placement import obstacles, why_no_node
 from orchestrator.text import NAMES, elapsed, names
 
@@ -58,7 +58,9 @@ class Explanations:
         pods: Iterable[Pod],  # the pods to evict
         workers: Workers,  # send the requests
         clock: Clock,
+        on_demand: set[str],  # the keys of the pods whose PDB is closed on purpose
     ) -> None:
+        self._on_demand = on_demand
         self._reader = reader
         self._node = node
         self._queue = queue
@@ -119,6 +121,8 @@ class Explanations:
         """Describe what pods wait for, with the unready pods of their PDB or workload."""
         found = self.of(waiting)
         why = with_missing_pods(waiting.why) if self._lacks_pods(waiting) else waiting.why
+        if self._on_demand.issuperset(waiting.pods):
+            why = opening_on_demand(why)
         parts = [why, unready(found.unready or waiting.unready, self._clock.wall())]
         parts += [f"no other node can run them ({found.no_node})"] if found.no_node else []
         return "; ".join(filter(None, parts))
@@ -136,11 +140,11 @@ class Explanations:
         """Return the hint. More time does not help if a PDB never allows an eviction, or if the cause is known."""
         shut = {w.budget: closed(b) for w in progress.waiting if (b := self._queue.budget(w.budget))}
         explained = [self.of(w) for w in progress.waiting]
-        missing = {w.budget for w in progress.waiting if self._lacks_pods(w)}
+        may_open = {w.budget for w in progress.waiting if self._lacks_pods(w) or self._on_demand.issuperset(w.pods)}
         never = [
             f"PDB {key}: {reason.remedy}"
             for key, reason in shut.items()
-            if reason and reason.never and key not in missing
+            if reason and reason.never and key not in may_open
         ]
         never += [w.remedy for w in progress.waiting if w.remedy]
         causes = [cause for found in explained for cause in found.causes]

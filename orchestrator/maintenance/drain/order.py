@@ -1,14 +1,15 @@
-"""The order in which a node's pods are evicted: `--evict-last`. Pure."""
+"""The order in which a node's pods are evicted. Pure."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.eviction.moved_pods import original_labels
+from orchestrator.maintenance.eviction.handling import EVICTION, Handling
+from orchestrator.maintenance.eviction.moved_pods import application, original_labels
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from orchestrator.kube.model import Pod
 
@@ -22,3 +23,12 @@ def groups(pods: Iterable[Pod], evict_last: Sequence[str]) -> tuple[tuple[Pod, .
         matching = (turn for turn, selector in enumerate(selectors, start=1) if selector.holds(labels))
         found[max(matching, default=0)].append(pod)
     return tuple(map(tuple, found))
+
+
+def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, Handling]) -> list[tuple[Pod, ...]]:
+    """Return the pods of each workload that moves by itself, then all others."""
+    # Source: hashicorp/vault-k8s#141: two injectors overwrite each other's CA, and pods then start without secrets.
+    alone = sorted({application(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone})
+    phases = [tuple(pod for pod in pods if application(pod) == workload) for workload in alone]
+    others = tuple(pod for pod in pods if application(pod) not in alone)
+    return [*phases, others] if others else phases

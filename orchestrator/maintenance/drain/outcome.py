@@ -13,6 +13,7 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
+from orchestrator.maintenance.eviction.interrupts import serves_volumes
 from orchestrator.maintenance.eviction.moved_pods import application, serves
 from orchestrator.output.text import count
 from orchestrator.text import shorten
@@ -62,7 +63,7 @@ class _Result:
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
-    owned = {application(pod): pod for pod in evicted if not pod.finished}
+    owned = {application(pod): pod for pod in evicted if not pod.finished and not (pod.pinned and serves_volumes(pod))}
     gone = {key: pod for key, pod in owned.items() if key.kind not in _NOT_REPLACED}
     try:
         workloads = _read(reader, gone, _by_workload(filter(serves, before.pods), gone), run)

@@ -21,7 +21,7 @@ from orchestrator.maintenance.drain.eviction_loop import NodeDrain, SharedState
 from orchestrator.maintenance.drain.eviction_requests import withdraw
 from orchestrator.maintenance.drain.expectations import Expectations, expectations
 from orchestrator.maintenance.drain.moves.mover import MOVES
-from orchestrator.maintenance.drain.order import groups
+from orchestrator.maintenance.drain.order import groups, webhooks_first
 from orchestrator.maintenance.drain.outcome import report_outcome
 from orchestrator.maintenance.eviction.conditions import DrainConditions
 from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
@@ -102,6 +102,7 @@ class Drain(Converge):
         last: list[int] = []  # the size of each group of `--evict-last`
         interrupted: dict[str, int] = {}  # workload of `--interrupt` with a pod on the node -> its Ready pods
         stranded: list[str] = []  # those of them that no other node can run
+        has_storage_pods: bool = False  # some pods serve the volumes of others, and go last
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -147,6 +148,7 @@ class Drain(Converge):
             requests=requests,
             responders=sorted({name for p in going for name in p.responders}),
             jobs=list(judged.jobs),
+            has_storage_pods=any(map(serves_volumes, going)),
             last=[len(group) for group in groups(going, step.params.evict_last)[1:]],
             interrupted=interruption.ready_pods(reader, sorted(set(map(workload_name, interrupted)))),
             stranded=sorted({workload_name(p) for p in interrupted if not handlings.get(p.key, EVICTION).has_room}),
@@ -195,8 +197,9 @@ class Drain(Converge):
             run.emit("drain.degraded", level="warning", what=what, why=why)
         reports = step.params.node_conditions
         with self._conditions.around_drain(writer, step.node, run) if reports else nullcontext():
-            if step.params.interrupt:
+            if step.params.interrupt or facts.has_storage_pods:
                 self._evict_groups(writer, step, run, facts, spared=serves_volumes)
+            if step.params.interrupt:
                 self._interrupt(writer, step, run, facts)
             self._evict_groups(writer, step, run, facts)
             if facts.requests is not None:
@@ -255,8 +258,9 @@ class Drain(Converge):
             self._warned.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES, why=why)
         try:
-            with self.tools.make_workers(step.params.parallel) as workers:
-                NodeDrain(writer, step, run, workers, judged, pods, handlings, self._shared).run()
+            for phase in webhooks_first(pods, handlings):
+                with self.tools.make_workers(step.params.parallel) as workers:
+                    NodeDrain(writer, step, run, workers, judged, phase, handlings, self._shared).run()
         except (GoalNotReached, Refused):  # the other pods have still been evicted
             report_outcome(writer, surveyed.facts, pods, run)
             raise

@@ -73,6 +73,11 @@ def with_missing_pods(why: str) -> str:
     return why.replace(f"{_NEVER} (", "pods are missing (")
 
 
+def opening_on_demand(why: str) -> str:
+    """Correct the explanation of a PDB that is closed on purpose, until an operator or a Job is done."""
+    return why.replace(f"{_NEVER} (", "its operator or Job has not released it yet (")
+
+
 def explained(budget: Budget) -> str:
     """Explain why a pod waits for `budget`."""
     shut = closed(budget)

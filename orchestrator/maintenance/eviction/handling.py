@@ -35,6 +35,9 @@ class Handling:
     start_s: float | None = None  # how long a pod of its workload took to become ready
     autoscaled: bool = False  # an autoscaler adds nodes for pending pods
     despite: bool = False  # the user accepts the eviction even if its replacement fails
+    moves_alone: bool = False  # it is the only backend of a webhook that admits pods, so no others start meanwhile
+    goes_down: bool = False  # its eviction leaves its workload without a Ready pod
+    opens_on_demand: bool = False  # its PDB is closed on purpose, and opens during the drain
 
     @property
     def relabels(self) -> bool:

@@ -33,10 +33,14 @@ def is_interrupted(pod: Pod, workloads: Collection[str]) -> bool:
 
 
 def serves_volumes(pod: Pod) -> bool:
-    """Return whether the pod cannot be evicted while a volume is attached to its node."""
+    """Return whether other pods need this one for their volumes."""
     # Source: Longhorn, "Node Maintenance and Kubernetes Upgrade Guide": an instance manager has a PDB until its engines
-    # have stopped.
-    return pod.controller is not None and pod.controller.kind == "InstanceManager"
+    # have stopped. `share_manager_controller.go` and `backing_image_manager_controller.go` create the other two.
+    return pod.controller is not None and pod.controller.kind in (
+        "InstanceManager",
+        "ShareManager",
+        "BackingImageManager",
+    )
 
 
 def shared_budget(pod: Pod, budgets: Iterable[Budget], pods: Collection[Pod]) -> Budget | None:

@@ -62,9 +62,10 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
     noticed = [
         each
         for each in forecast.applications
-        if each.fate.verdict.rank < Verdict.MOVES.rank or each.fate.leaves_data
-        if not each.stops and not each.refusals
+        if not each.fate.is_harmless or each.fate.is_degraded or each.has_side_effects
+        if not each.stops and each.is_evictable
     ]
+    noticed.sort(key=lambda each: not each.data_paths)
     for each in noticed[:SHOWN]:
         fate = each.fate
         app.sink.emit(
@@ -74,8 +75,8 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
                     "application": each.name,
                     "node": fate.node,
                     "verdict": fate.verdict.value,
-                    "verdict_text": fate.verdict.shown,
-                    "why": fate.why,
+                    "verdict_text": each.impact,
+                    "why": each.why,
                 },
                 "warning",
             )

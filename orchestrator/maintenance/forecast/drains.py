@@ -40,6 +40,7 @@ _WITHOUT = {
     "volumes": "PersistentVolumes",
     "webhooks": "admission webhooks",
     "namespaces": "namespace labels",
+    "last_replicas": "Longhorn's replicas",
     "policies": "NetworkPolicies",
 }
 
@@ -73,7 +74,7 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     for pod in pods:
         if pod.key not in removals:
             why = "static pod" if pod.mirror else "DaemonSet pod"
-            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0))
+            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True))
     for pod in _overdue(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
             why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"

@@ -20,7 +20,7 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.filters import Reason
+from orchestrator.maintenance.eviction.filters import EMPTY_DIR, Reason
 from orchestrator.maintenance.eviction.handling import Handling
 
 
@@ -45,6 +45,7 @@ class ClusterFacts:
     #: The workloads whose dry run was refused: of the label change, and of a new pod.
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
+    last_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # node -> Longhorn's volumes
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +118,28 @@ class Fate:
     given_up_s: float | None = None  # when Kubernetes deletes the pod of a lost node; None if it never does
     hangs: bool = False  # no new pod runs until the lost node is back or `node lost` fences it
     returns: bool = False  # the pod, or its new pod, runs on the lost node when that is back
+    others_serve: bool = False  # while it waits for a node, its workload has Ready pods elsewhere
+    routine: bool = False  # all goes as the workload's owner expects, so a summary need not say how
+    drops_requests: bool = False  # it cannot leave its Services before its eviction
+    data_paths: tuple[str, ...] = ()  # where it mounts emptyDir volumes that seem to hold data
+    scratch_paths: tuple[str, ...] = ()  # where it mounts the other emptyDir volumes
+    changes_revision: bool = False  # its new pod has a newer template
+
+    @property
+    def is_degraded(self) -> bool:
+        """Whether the workload only has fewer replicas for a while."""
+        return self.verdict is Verdict.DOWN and self.others_serve
+
+    @property
+    def is_harmless(self) -> bool:
+        """Whether the verdict deserves no warning. The pod may still lose data."""
+        is_expected_wait = self.verdict is Verdict.WAITS and self.routine
+        return self.verdict.rank >= Verdict.MOVES.rank or self.is_degraded or is_expected_wait
+
+    @property
+    def impact(self) -> str:
+        """The verdict's word on screens."""
+        return "degraded" if self.is_degraded else self.verdict.shown
 
 
 F = TypeVar("F", bound=Fate)
@@ -124,7 +147,9 @@ F = TypeVar("F", bound=Fate)
 
 def worst(fates: Iterable[F]) -> F:
     """Return the most important fate: the first that stops a command, else the first with the worst verdict."""
-    return min(fates, key=lambda f: (f.stops is None, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds))
+    return min(
+        fates, key=lambda f: (f.stops is None, f.is_harmless, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds)
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,6 +179,40 @@ class ApplicationForecast:
     def refusals(self) -> tuple[Reason, ...]:
         """Why a drain refuses its pods by kubectl's rules."""
         return tuple(dict.fromkeys(reason for fate in self.fates for reason in fate.refusals))
+
+    @property
+    def is_evictable(self) -> bool:
+        """Whether a drain evicts its pods, at least with `--delete-emptydir-data`."""
+        return set(self.refusals) <= {EMPTY_DIR}
+
+    @property
+    def data_paths(self) -> tuple[str, ...]:
+        """Where its pods lose emptyDir volumes that seem to hold data."""
+        return tuple(dict.fromkeys(path for fate in self.fates for path in fate.data_paths))
+
+    @property
+    def changes_revision(self) -> bool:
+        """Whether one of its pods comes back with a newer template."""
+        return any(fate.changes_revision for fate in self.fates)
+
+    @property
+    def has_side_effects(self) -> bool:
+        """Whether its new pods differ from the old ones, in their data or their template."""
+        return bool(self.data_paths) or self.changes_revision or self.fate.leaves_data
+
+    @property
+    def impact(self) -> str:
+        """Its word on screens."""
+        return Verdict.LOST.shown if self.data_paths and not self.fate.stops else self.fate.impact
+
+    @property
+    def why(self) -> str:
+        """The reason for its verdict, with what else happens to any of its pods."""
+        parts = [f"its emptyDir data in {', '.join(self.data_paths)} is deleted"] if self.data_paths else []
+        parts.append(self.fate.why)
+        if self.changes_revision:
+            parts.append("its new pod runs a newer revision, which has not been rolled out")
+        return "; ".join(parts)
 
     @property
     def flags(self) -> tuple[str, ...]:

@@ -7,12 +7,12 @@ from dataclasses import replace
 from functools import cached_property
 
 from orchestrator.kube.admission import RefusedBy
-from orchestrator.kube.model import Budget, Pod, Webhook
+from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Workload
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
 from orchestrator.maintenance.eviction.budgets import ALLOW_UNHEALTHY, closed
-from orchestrator.maintenance.eviction.interrupts import workload_name
+from orchestrator.maintenance.eviction.interrupts import serves_volumes, workload_name
 from orchestrator.maintenance.eviction.judging import runs_job
 from orchestrator.maintenance.eviction.moved_pods import application
 from orchestrator.maintenance.eviction.params import DrainParams
@@ -23,6 +23,7 @@ from orchestrator.maintenance.forecast.facts import Fate, Verdict, worst
 from orchestrator.maintenance.forecast.handlings import obstacle_of
 from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
 from orchestrator.maintenance.forecast.moves import SENTENCE, MoveRules
+from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
 from orchestrator.maintenance.forecast.scheduler import Unfit
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
 from orchestrator.output.text import ago, count
@@ -46,8 +47,6 @@ _REMEDIES = {
 _MOVES_FIRST = "its replacement starts first"
 _LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
 _REPLACE = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
-#: Owners whose operator restarts even a single pod after a denied eviction. Source: Strimzi's Drain Cleaner.
-_RESTARTS_ITSELF = frozenset({"StrimziPodSet"})
 _MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
 _DEPENDS = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
 _SHORT = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
@@ -93,6 +92,26 @@ def job_fails(lookup: Lookup, pod: Pod, pods: int, *, disrupted: bool) -> str:
     return workload.job.limit if action == "Count" and pods > workload.job.retries else ""
 
 
+def with_side_effects(lookup: Lookup, fate: Fate, pod: Pod, *, alone: bool) -> Fate:
+    """Add how the pod's replacement differs from it. `alone`: no other pod of its workload stays Ready."""
+    lost = {EmptyDirContent.DATA, EmptyDirContent.REPLICATED} if alone else {EmptyDirContent.DATA}
+    mounts = () if runs_job(pod) else pod.empty_dir_mounts  # a Job's verdict covers its work
+    return replace(
+        fate,
+        data_paths=tuple(each.path for each in mounts if each.content in lost),
+        scratch_paths=tuple(each.path for each in mounts if each.content not in lost),
+        changes_revision=_changes_revision(lookup.workload(pod), pod),
+    )
+
+
+def _changes_revision(workload: Workload | None, pod: Pod) -> bool:
+    # Source: `pkg/controller/statefulset`, newVersionedStatefulSetPod: only ordinals below the partition keep theirs.
+    own, ordinal = pod.labels.get("controller-revision-hash"), pod.name.rpartition("-")[2]
+    if workload is None or workload.kind != "StatefulSet" or not (own and workload.revision and ordinal.isdecimal()):
+        return False
+    return own != workload.revision and int(ordinal) >= workload.partition
+
+
 def about(seconds: float | None) -> str:
     """Describe for how long a pod is missing."""
     return "until its new pod is Ready" if seconds is None else f"for about {ago(max(1.0, seconds))}"
@@ -119,7 +138,12 @@ class Fates:
     def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[Fate]:
         """Return the fate of each departure of a workload."""
         start_s = self._lookup.start_s(identity)
-        return [self._fate(identity, each, len(departures), start_s) for each in departures]
+        return [
+            with_side_effects(
+                self._lookup, self._fate(identity, each, len(departures), start_s), each.pod, alone=self._outage(each)
+            )
+            for each in departures
+        ]
 
     def _fate(self, identity: ApplicationKey, departure: Departure, pods: int, start_s: float | None) -> Fate:
         pod, unfit = departure.pod, departure.unfit
@@ -162,7 +186,7 @@ class Fates:
         notes += [f"the data in {path} stays on {departure.node}" for path in paths]
         if not notes:
             return fate
-        return replace(fate, why="; ".join([fate.why, *notes]), leaves_data=bool(paths))
+        return replace(fate, why="; ".join([fate.why, *notes]), leaves_data=bool(paths), routine=False)
 
     def _why_moved(self, pod: Pod) -> str:
         _, why_labels_stay = self._rules.service_labels(pod)
@@ -212,7 +236,8 @@ class Fates:
                 fate, verdict=Verdict.WAITS, why=f"the drain waits for its responders: {names(pod.responders)}"
             )
         if departure.moved_first:
-            return replace(fate, why=self._why_moved(pod), gap_s=0.0)
+            drops_requests = bool(self._rules.service_labels(pod)[1])
+            return replace(fate, why=self._why_moved(pod), gap_s=0.0, routine=True, drops_requests=drops_requests)
         if application(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
             gap_s = start_s and start_s + _JOB_BACKOFF_S
@@ -227,13 +252,13 @@ class Fates:
                 fate, verdict=Verdict.DOWN, why=f"{which}, so it is down {about(start_s)}{self._why_evicted(departure)}"
             )
         rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
-        return replace(fate, why=f"one pod fewer {about(start_s)}{rounds}{self._why_evicted(departure)}")
+        return replace(fate, why=f"one pod fewer {about(start_s)}{rounds}{self._why_evicted(departure)}", routine=True)
 
     def _unplaced(self, fate: Fate, departure: Departure, unfit: Unfit) -> Fate:
         pod, node, lookup = departure.pod, departure.node, self._lookup
         why, remedy = no_node(unfit)
         others = "" if departure.alone or not pod.ready else "; its other pods keep serving"
-        down = replace(fate, verdict=Verdict.DOWN)
+        down = replace(fate, verdict=Verdict.DOWN, others_serve=bool(others))
         if any(lookup.disk_of(volume) == node for volume in lookup.volumes_of(pod)):
             return replace(down, why=f"its volume is on {node}{others}")
         if lookup.operator(pod) and not any(n != node and lookup.selects(pod, n) for n in lookup.nodes):
@@ -266,22 +291,10 @@ class Fates:
 
     # ---- webhooks ----------------------------------------------------------------------------------------------------
 
-    @cached_property
-    def _webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:
-        """The webhooks for which each workload is the only backend."""
-        services = {(service.namespace, service.name): service for service in self._lookup.facts.services}
-        found: dict[ApplicationKey, list[Webhook]] = {}
-        for webhook in self._lookup.facts.webhooks:
-            if service := services.get((webhook.namespace, webhook.service)):
-                pods = self._lookup.selected(Selector(service.selector), webhook.namespace)
-                if len(serving := {application(pod) for pod in pods if pod.ready}) == 1:
-                    found.setdefault(serving.pop(), []).append(webhook)
-        return found
-
     def _with_webhooks(self, fate: Fate, departure: Departure) -> Fate:
         """Add what follows if the workload, which is down for a while, has to admit new pods."""
         pod, lookup = departure.pod, self._lookup
-        webhooks = self._webhooks.get(application(pod), [])
+        webhooks = [each for each in lookup.webhooks.get(application(pod), ()) if each.required]
         if not webhooks:
             return fate
         remedy = "run its pods on several nodes, and give it a PDB"
@@ -315,30 +328,18 @@ class Fates:
 
     def _opened(self, waits: Fate, pod: Pod, budget: Budget) -> Fate | None:
         """Return the fate of a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
-        identity, named = application(pod), _named(budget)
-        others = [other for other in self._lookup.members[identity] if other.key != pod.key]
-        if identity.kind == "Job":
-            age = ago(self._lookup.facts.now - pod.created)
-            return replace(waits, why=f"{named} blocks until the Job finishes; it has run for {age}")
-        # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the cordon makes a replica the primary, and a single
-        # instance blocks the drain. Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: the PDB of a node's disks
-        # is deleted when the first is down. Longhorn, `controller/instance_manager_controller.go`: only the pod has an
-        # owner, not its PDB.
-        if operator := f"{budget.owner.kind} {budget.owner.name}" if budget.owner else self._lookup.operator(pod):
-            why, volumes = (
-                f"{named} blocks until the operator of {operator} allows the eviction",
-                self._lookup.volumes_of(pod),
-            )
-            is_only_instance = budget.expected <= 1 and not others and not all(volume.shared for volume in volumes)
-            if not is_only_instance or identity.kind in _RESTARTS_ITSELF:
-                return replace(waits, why=why)
+        named = _named(budget)
+        if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
+            why = f"{named} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
+            remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
+            return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+        if condition := opening_condition(self._lookup, pod, budget):
+            routine = opens_on_demand(self._lookup, budget)
+            return replace(waits, why=f"{named} blocks until {condition}", routine=routine)
+        if operator := operator_of(self._lookup, pod, budget):
             why = f"{named} never allows the eviction, because {operator} has no other instance that could take over"
             remedy = f"run a second instance, or {_interrupt_hint(pod)}"
             return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
-        # Pods of one template differ only in labels that somebody sets while they run, such as that of the primary.
-        # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
-        if spared := [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]:
-            return replace(waits, why=f"{named} blocks until another pod takes over its role: {names(spared, 2)}")
         return None
 
     def _closed(self, fate: Fate, departure: Departure, budget: Budget) -> Fate:

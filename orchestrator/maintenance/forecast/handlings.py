@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from orchestrator.maintenance.eviction.handling import Handling, Obstacle
 from orchestrator.maintenance.eviction.moved_pods import application
@@ -11,6 +12,7 @@ from orchestrator.maintenance.eviction.params import MoveFirst
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
+from orchestrator.maintenance.forecast.on_demand import opening_condition
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
 
 _NO_NODE = Obstacle("no other node can run it")
@@ -28,8 +30,23 @@ def handlings(
     found: dict[str, dict[str, Handling]] = defaultdict(dict)
     autoscaled = has_autoscaler(lookup.facts)
     for (node, key), departures in tried.items():
-        found[node][key] = _handling(lookup, rules, departures, autoscaled=autoscaled)
+        handling, first = _handling(lookup, rules, departures, autoscaled=autoscaled), departures[0]
+        found[node][key] = replace(
+            handling,
+            moves_alone=handling.moves_first and first.alone and application(first.pod) in lookup.webhooks,
+            goes_down=_goes_down(first, handling),
+            opens_on_demand=bool(
+                first.budget and not first.left and opening_condition(lookup, first.pod, first.budget)
+            ),
+        )
     return dict(found)
+
+
+def _goes_down(departure: Departure, handling: Handling) -> bool:
+    is_protected = handling.relabels or (departure.budget is not None and departure.budget.needed > 0)
+    if is_protected or not departure.pod.ready or departure.pod.completes or departure.removal is Removal.ASKED:
+        return False
+    return departure.alone and (departure.together == 1 or not handling.has_room)
 
 
 def obstacle_of(rules: MoveRules, departure: Departure) -> Obstacle | None:

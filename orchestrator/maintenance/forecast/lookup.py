@@ -16,6 +16,7 @@ from orchestrator.kube.model import (
     PolicySelector,
     Service,
     StorageKind,
+    Webhook,
     Workload,
 )
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
@@ -282,6 +283,18 @@ class Lookup:
         found: dict[ApplicationKey, list[Pod]] = defaultdict(list)
         for pod in self.pods:
             found[application(pod)].append(pod)
+        return found
+
+    @cached_property
+    def webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:
+        """The webhooks for which each workload is the only backend."""
+        services = {(service.namespace, service.name): service for service in self.facts.services}
+        found: dict[ApplicationKey, list[Webhook]] = {}
+        for webhook in self.facts.webhooks:
+            if service := services.get((webhook.namespace, webhook.service)):
+                pods = self.selected(Selector(service.selector), webhook.namespace)
+                if len(serving := {application(pod) for pod in pods if pod.ready}) == 1:
+                    found.setdefault(serving.pop(), []).append(webhook)
         return found
 
     def workload(self, pod: Pod) -> Workload | None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
+from orchestrator.kube.policy_engines import ISTIO
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.maintenance.eviction.handling import Obstacle
 from orchestrator.maintenance.eviction.moved_pods import (
@@ -191,7 +192,7 @@ class MoveRules:
             return {}, "its Service's traffic policy is Local"
         if {"policies", "policy_engines"} & self._facts.unread:
             return {}, "the network policies could not be read"
-        if engines := self._facts.policy_engines:
+        if engines := [name for name in self._facts.policy_engines if name != ISTIO or pod.in_istio]:
             return {}, f"{names(engines, 2)} may depend on its labels"
         return self._fewest_labels(pod, [service.selector for service in services])
 

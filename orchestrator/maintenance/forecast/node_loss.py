@@ -24,7 +24,7 @@ from orchestrator.maintenance.forecast.facts import (
     NodeStage,
     Verdict,
 )
-from orchestrator.maintenance.forecast.fates import agree, job_fails, no_node, why_unpredictable
+from orchestrator.maintenance.forecast.fates import agree, job_fails, no_node, why_unpredictable, with_side_effects
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
 from orchestrator.output.text import ago
@@ -88,7 +88,11 @@ class _Loss:
         return noticed_s + max(0, (toleration.seconds if toleration else 0) or 0)
 
     def _fate(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
-        return Fate(pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod))
+        others_serve = self._serves_elsewhere(pod)
+        fate = Fate(
+            pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod), others_serve=others_serve
+        )
+        return fate if fate.given_up_s is None else with_side_effects(self._lookup, fate, pod, alone=not others_serve)
 
     def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
         return replace(self._fate(pod, verdict, why, remedy), returns=True)

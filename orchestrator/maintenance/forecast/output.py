@@ -8,6 +8,7 @@ from typing import Any
 
 from orchestrator.accepting import accept_flag
 from orchestrator.engine.plan import Blocked
+from orchestrator.maintenance.eviction.filters import EMPTY_DIR
 from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, Verdict
 from orchestrator.maintenance.forecast.node_loss import NOTICED_S
@@ -26,16 +27,35 @@ _EVENTS = {
     "lost": ("losing", "loss"),
 }
 #: Verdicts whose usual word does not read well after a number.
-_COUNTED = {Verdict.LOST: "with data loss", Verdict.DOWN: "with downtime", Verdict.STAYS: "left in place"}
+_COUNTED = {"data loss": "with data loss", "downtime": "with downtime", "stays": "left in place"}
+#: With more workloads than this, those that are fine are only counted.
+_MAX_ROWS = 8
 
 
-def _why(application: ApplicationForecast) -> str:
+def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
     """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
     fate = application.fate
     more = [
         r.text for r in application.refusals if r.flag and not (r.flag == "--force" and fate.verdict is Verdict.LOST)
     ]
-    return "; ".join([fate.why, *more])
+    if EMPTY_DIR.text in more and (application.data_paths or fate.scratch_paths):
+        more.remove(EMPTY_DIR.text)
+    if fate.scratch_paths and not brief:
+        more.append(f"scratch space in emptyDir: {', '.join(fate.scratch_paths)}")
+    return "; ".join([application.why, *more])
+
+
+def _is_fine(each: ApplicationForecast) -> bool:
+    return each.fate.routine and each.fate.is_harmless and each.is_evictable and not each.has_side_effects
+
+
+def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> list[str]:
+    lines = _lines(
+        f"No downtime or data loss is expected for {count(len(fine), 'other workload')}; -v lists them.", 2, width
+    )
+    if dropping := [each.name for each in fine if each.fate.drops_requests]:
+        lines += _lines(f"A few requests may fail for {names(dropping, 2)}.", 2, width)
+    return lines
 
 
 def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
@@ -80,12 +100,17 @@ def refusal(forecast: NodeForecast) -> tuple[str, str]:
 
 def text(forecast: NodeForecast, event: str, *, pods: bool, width: int | None = None) -> str:
     """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped."""
-    counts = Counter(each.fate.verdict for each in forecast.applications)
-    summary = ", ".join(f"{number} {_COUNTED.get(verdict, verdict.shown)}" for verdict, number in counts.items())
+    ordered = sorted(forecast.applications, key=lambda each: (each.impact != Verdict.LOST.shown, each.fate.is_harmless))
+    brief = not pods and len(ordered) > _MAX_ROWS
+    fine = [each for each in ordered if brief and _is_fine(each)]
+    listed = [each for each in ordered if not (brief and _is_fine(each))]
+    counts = Counter(each.impact for each in ordered)
+    summary = ", ".join(f"{number} {_COUNTED.get(impact, impact)}" for impact, number in counts.items())
     verb, noun = _EVENTS[event]
     parts = [
         _lines(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
-        _table([*_rows(forecast, pods=pods)], width) if counts else [],
+        _table([*_rows(listed, pods=pods, brief=brief)], width) if listed else [],
+        _summary_of_fine(fine, width) if fine else [],
         _timeline(forecast, width) if event == "lost" else [],
         [line for remedy in _remedies(forecast.applications) for line in _lines(f"hint: {remedy}", 2, width)],
         [line for note in forecast.notes for line in _lines(f"note: {note}", 2, width)],
@@ -112,11 +137,11 @@ def _lines(text: str, indent: int, width: int | None) -> list[str]:
     return wrapped(text, indent) if width else [text]
 
 
-def _rows(forecast: NodeForecast, *, pods: bool) -> Iterator[tuple[str, str, str, str]]:
-    for each in forecast.applications:
-        yield each.fate.verdict.shown, each.name, str(len(each.fates)), _why(each)
+def _rows(listed: Sequence[ApplicationForecast], *, pods: bool, brief: bool) -> Iterator[tuple[str, str, str, str]]:
+    for each in listed:
+        yield each.impact, each.name, str(len(each.fates)), _why(each, brief=brief)
         for fate in each.fates if pods else ():
-            yield f"  {fate.verdict.shown}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
+            yield f"  {fate.impact}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
 
 
 def _conclusion(forecast: NodeForecast, noun: str) -> list[str]:
@@ -178,6 +203,9 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
         "rounds": fate.rounds or None,
         "stops": each.stops or bool(each.refusals),
         "flags": list(each.flags),
+        "degraded": fate.is_degraded,
+        "dataPaths": list(each.data_paths),
+        "changesRevision": each.changes_revision,
         "pods": [
             {
                 "name": f.name,

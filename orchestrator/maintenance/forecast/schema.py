@@ -30,6 +30,9 @@ class ApplicationForecastShape(Shape):
     rounds: int | None  # How many rounds of evictions its PDB requires.
     stops: bool  # The command would stop because of this workload, before it changes anything.
     flags: list[str]  # The flags that would let the command continue. Some blockers have none.
+    degraded: bool  # Despite `down meanwhile`, its other pods keep serving.
+    data_paths: list[str]  # Where its pods lose emptyDir volumes that seem to hold data.
+    changes_revision: bool  # One of its pods comes back with a newer template.
     pods: list[PodForecastShape]  # Its pods on the nodes.
 
 

@@ -30,6 +30,7 @@ from orchestrator.kube.model import (
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
 from orchestrator.maintenance.eviction.handling import Handling
+from orchestrator.maintenance.eviction.interrupts import serves_volumes
 from orchestrator.maintenance.eviction.moved_pods import HASH_LABEL, application, record_of_move, replica_set_of, serves
 from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast import drains, replacements
@@ -62,6 +63,7 @@ class FactSource(ReplacementSource, Protocol):
     def pods(self) -> tuple[Pod, ...]: ...
     def budgets(self) -> tuple[Budget, ...]: ...
     def services(self, namespace: str) -> tuple[Service, ...]: ...
+    def last_replicas(self) -> Mapping[str, tuple[str, ...]]: ...
     def webhooks(self) -> tuple[Webhook, ...]: ...
     def namespaces(self) -> Mapping[str, Mapping[str, str]]: ...
     def autoscaled(self) -> bool: ...
@@ -187,6 +189,8 @@ def _read(
     )
     if removed or any(pod.claims and pod.node in drained for pod in pods):
         facts = _with(facts, recent, volumes=source.volumes)
+    if any(pod.node in drained and serves_volumes(pod) for pod in pods):
+        facts = _with(facts, recent, last_replicas=source.last_replicas)
     return facts
 
 

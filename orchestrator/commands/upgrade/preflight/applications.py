@@ -28,11 +28,19 @@ def applications(situation: Situation) -> Iterator[Finding]:
     forecast = situation.forecast
     if stopping := [each for each in forecast.applications if each.stops]:
         yield _finding(AT_RISK, Severity.FORBIDDEN, stopping, _RISK, refusal(forecast)[1])
-    # Workloads with pods that a drain refuses to evict are reported as PodsRefused.
-    others = [each for each in forecast.applications if not each.stops and not each.refusals]
+    # PodsRefused reports the pods that a drain refuses. Those that only need a flag still have their downtime.
+    others = [each for each in forecast.applications if not each.stops and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
-        if found := [each for each in others if each.fate.verdict in verdicts]:
+        if found := [each for each in others if each.fate.verdict in verdicts and not each.fate.is_harmless]:
             yield _finding(check, Severity.WARNING, found, what, remedy)
+    if losing := [each for each in forecast.applications if each.data_paths]:
+        listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing)
+        text, remedy = f"a drain deletes the data of {listed}", "back it up, or move it to a PersistentVolume"
+        yield Finding("EmptyDirData", Severity.WARNING, CLUSTER, text, remedy, "", tuple(each.name for each in losing))
+    if outdated := [each for each in others if each.changes_revision]:
+        yield _finding(
+            "PendingRevision", Severity.WARNING, outdated, "restart with a newer pod template", "roll them out first"
+        )
     for note in forecast.notes:
         remedy = f"to check your permissions: {suggest.orchestrator('doctor')}"
         yield Finding("ForecastIncomplete", Severity.NOTE, CLUSTER, note, remedy)
@@ -41,7 +49,7 @@ def applications(situation: Situation) -> Iterator[Finding]:
 def _finding(check: str, severity: Severity, found: Sequence[ApplicationForecast], what: str, remedy: str) -> Finding:
     workloads = tuple(each.name for each in found)
     text = f"workloads that {what}: {names(workloads)}"
-    detail = "\n".join(f"{each.name}: {each.fate.verdict.shown}: {each.fate.why}" for each in found)
+    detail = "\n".join(f"{each.name}: {each.impact}: {each.fate.why}" for each in found)
     return Finding(check, severity, CLUSTER, text, remedy, detail, workloads)
 
 
@@ -51,7 +59,7 @@ def room(situation: Situation) -> Iterator[Finding]:
         return  # that is nearly all pods, and no surprise
     pending: defaultdict[str, list[Fate]] = defaultdict(list)
     for fate in (fate for each in situation.forecast.applications for fate in each.fates):
-        if fate.pending and fate.verdict is not Verdict.STAYS:
+        if fate.pending and fate.verdict is not Verdict.STAYS and (fate.lacks or not fate.is_harmless):
             pending[fate.node].append(fate)
     for node, fates in pending.items():
         if stuck := [fate for fate in fates if not fate.lacks]:

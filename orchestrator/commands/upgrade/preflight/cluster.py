@@ -13,8 +13,11 @@ from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Pod
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
 from orchestrator.maintenance.etcd import members
-from orchestrator.maintenance.eviction.filters import Reason
+from orchestrator.maintenance.eviction.filters import EMPTY_DIR, Reason
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.forecast.lookup import Lookup
+from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 from orchestrator.text import NAMES, size
 from orchestrator.text import names as named
 
@@ -298,10 +301,12 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
 def pods(situation: Situation) -> Iterator[Finding]:
     """Find PDBs that allow no evictions, pods that a drain refuses, and workloads with one replica."""
     moving = [p for p in situation.pods if p.node in situation.upgrading and not p.finished and not p.mirror]
+    lookup = Lookup(ClusterFacts((), tuple(situation.pods), workloads=tuple(situation.workloads)))
     blocking = [
         f"{b.key} ({b.healthy} ready, {b.needed} needed)"
         for b in situation.budgets
         if b.allowed <= 0 and any(b.covers(p) for p in moving)
+        if situation.at_once or not opens_on_demand(lookup, b)
     ]
     if blocking:
         text = f"PDBs that currently allow no evictions: {named(blocking)}"
@@ -354,6 +359,10 @@ def _refused(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
     flags = sorted({reason.flag for reason in reasons if reason.flag})
     remedies = [f"add {' '.join(flags)}"] if flags else []
     remedies += dict.fromkeys(each.remedy or "move or delete these pods manually" for each in reasons if not each.flag)
+    if set(reasons) == {EMPTY_DIR}:  # the same text for all nodes; `EmptyDirData` lists what would be lost
+        return Finding(
+            "PodsRefused", Severity.FORBIDDEN, node, "pods with emptyDir volumes would block the drain", remedies[0]
+        )
     text = f"{len(listed)} of its pods would block the drain: {named(listed)}"
     return Finding("PodsRefused", Severity.FORBIDDEN, node, text, "\n".join(remedies), "\n".join(listed))
 

@@ -211,8 +211,13 @@ class Mover:
             for name in replica_sets:
                 self._read_at[namespace, name] = now + READ_S
                 stopped = self._moves.deployment_read((namespace, name), deployments.get(name), refusals.get(name), now)
+                # A ReplicaSet that wants no pods deletes them despite their PDB, which would block an eviction.
+                is_scaled_to_zero = name in deployments and deployments[name].replicas == 0
                 for pod in stopped:
-                    self._stop_moving(pod)
+                    if is_scaled_to_zero:
+                        self._return(pod)
+                    else:
+                        self._stop_moving(pod)
 
         return update
 

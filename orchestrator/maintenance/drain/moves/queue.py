@@ -294,7 +294,7 @@ class MoveQueue:
     ) -> tuple[Pod, ...]:
         """Record the Deployment as it is now. Return the pods that stop moving, because it allows no extra pod."""
         workload = self._workloads[key]
-        if deployment is None or deployment.max_surge < 1:
+        if deployment is None or deployment.max_surge < 1 or deployment.replicas == 0:
             return self._end(workload, MoveState.WAITING, MoveState.REPLACING)
         workload.deployment, workload.refusal = deployment, refusal
         workload.serving = min(workload.serving, deployment.replicas)

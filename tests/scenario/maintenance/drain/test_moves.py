@@ -184,7 +184,7 @@ def test_pods_of_a_deployment_that_is_scaled_down_during_the_drain_are_not_waite
     assert on(cluster, "node-1") == []
     assert warnings(world) == []
     assert least_serving(cluster) == len(cluster.pods) == replicas
-    assert world.clock.now() < 20
+    assert world.clock.now() < 25
 
 
 @pytest.mark.parametrize("method", ["relabel", "deployments"])

@@ -425,7 +425,7 @@ def test_kube_proxy_follows_the_last_control_plane():
 
 def test_exhausted_pdbs_are_reported():
     made = situation(
-        pods=(pod("a"), pod("b", where="elsewhere", labels={"app": "other"})),
+        pods=(pod("a"), pod("b", where="elsewhere", labels={"app": "other"}, controller=None)),
         budgets=(
             budget("stuck", 0),
             budget("free", 1),
@@ -546,3 +546,9 @@ def test_single_replica_workloads_are_a_note():
     assert one.severity is Severity.NOTE
     assert one.text.endswith("Deployment web/one, StatefulSet web/db")
     assert found(replace(made, hops=()), "SingleReplica") == []
+
+
+def test_empty_dirs_are_one_finding_for_all_nodes():
+    made = situation(refused_pods={"w1": {"web/a": (EMPTY_DIR,)}, "w2": {"web/b": (EMPTY_DIR,)}})
+
+    assert len({(each.text, each.remedy, each.detail) for each in found(made, "PodsRefused")}) == 1

@@ -61,8 +61,6 @@ def usual(*on):
         [control_plane("cp"), deployment("coredns", "cp", "cp", tolerations=ON_CONTROL_PLANES)],
         [SMALL, usual("w1"), deployment("coredns", "cp", "cp", tolerations=ON_CONTROL_PLANES)],
         [THREE, usual("w1", "w2"), budget("web", 3, of=4)],
-        [THREE, deployment("apart", "w1", "w2", affinity=m.away_from("apart")), budget("apart", 1, of=2)],
-        [THREE, deployment("large", "w1", "w2", cpu="3")],
     ],
 )
 def test_downtime_alone_does_not_block_an_upgrade(cluster, strategy, to):
@@ -146,3 +144,21 @@ def test_room_for_only_one_pod_is_reported_as_an_upper_bound():
 
 def test_all_at_once_names_applications_and_not_the_pods_of_each_node():
     assert [*findings(THREE, deployment("web", "w1", "w2"), strategy="all-at-once")] == ["ApplicationsDown"]
+
+
+@pytest.mark.parametrize(("spec", "warnings"), [({"affinity": m.away_from("web")}, []), ({"cpu": "3"}, ["NoRoom"])])
+def test_fewer_replicas_are_not_downtime(spec, warnings):
+    cluster = THREE, deployment("web", "w1", "w2", **spec), budget("web", 1, of=2)
+
+    assert list(findings(*cluster)) == warnings
+    assert "ApplicationsDown" in findings(*cluster, strategy="all-at-once")
+
+
+@pytest.mark.parametrize("has_flag", [False, True])
+def test_downtime_data_and_revision_are_reported_whatever_the_flag(has_flag):
+    controller, pod = stateful_set("db", "w1", labels={"controller-revision-hash": "1"}, **m.empty_dir("data", "/data"))
+    controller["status"] = {"updateRevision": "2"}
+
+    found = findings(THREE, controller, pod, delete_emptydir_data=has_flag)
+
+    assert set(found) == {"ApplicationsDown", "EmptyDirData", "PendingRevision"}

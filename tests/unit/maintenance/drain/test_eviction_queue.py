@@ -651,3 +651,12 @@ def test_the_queue_knows_which_pods_had_to_wait_for_their_pdb():
     due(queue)
 
     assert (queue.waited_for_replacement(pod(1)), queue.waited_for_replacement(pod(0, app="db"))) == (True, False)
+
+
+def test_deferred_pod_is_due_once_no_pod_is_moving():
+    queue = start(pods(2), held={"web-0": State.MOVING, "web-1": State.DEFERRED})
+    assert (due(queue), queue.next_phase()) == ([], [])
+
+    queue.let_go("web-0", 1.0)
+
+    assert queue.next_phase() == [pod(1)]
