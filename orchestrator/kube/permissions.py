@@ -56,6 +56,8 @@ FORECAST = (
     *rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list", optional=True),
     *rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list", optional=True),
     *rules("networking.k8s.io", "networkpolicies", "list", optional=True),
+    *rules("longhorn.io", "replicas", "list", optional=True),
+    *rules("longhorn.io", "settings", "list", optional=True),
     *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
 )
 _LIFECYCLE, _BY_REQUESTS = "lifecycle.k8s.io", "--eviction-requests=auto"

@@ -30,6 +30,7 @@ def violations(batch):
         forecast = comparison.forecast
         subject = f"{comparison.workload}\n    forecast: {forecast.verdict}: {forecast.why}"
         messages = {check: check(comparison) for check in WORKLOAD_CHECKS}
+        messages[check_outcome] = check_outcome(comparison, batch)
         messages[check_output] = check_output(comparison, batch)
         for check, own in messages.items():
             name = check.__name__.removeprefix("check_")
@@ -49,7 +50,7 @@ def check_exit_codes(batch):
             yield f"the drain exited with code {batch.drain.exit_code} instead of {expected}"
 
 
-def check_outcome(comparison):
+def check_outcome(comparison, batch):
     workload, kubectl, ours = comparison.workload, comparison.kubectl, comparison.orchestrator
     if comparison.forecast.stops and kubectl.succeeded and not workload.blocks_kubectl:
         yield "the drain was refused, but kubectl drained the workload without harm"
@@ -58,7 +59,9 @@ def check_outcome(comparison):
     if kubectl.left_node and not ours.left_node:
         replacement_fails = workload.new_pods_fail or workload.fault == "Pod Security"
         overridden = comparison.forecast.stops  # then the drain ran with --despite
-        if overridden or not (replacement_fails and kubectl.degraded):
+        # After another workload's failed move, a pod that kubectl leaves down has to keep running.
+        spared = "also kept" in batch.drain.output and not kubectl.serving_at_end and ours.fewest_serving() > 0
+        if not spared and (overridden or not (replacement_fails and kubectl.degraded)):
             yield "kubectl emptied the node, but orchestrator left a pod on it"
     if ours.degraded and workload.recovers:
         yield f"only {len(ours.serving_at_end)} of {workload.final_replicas} pods are ready at the end"
@@ -190,7 +193,6 @@ def check_output(comparison, batch):
 
 
 WORKLOAD_CHECKS = (
-    check_outcome,
     check_ready_pods,
     check_moves_first,
     check_pdb,

@@ -139,3 +139,7 @@ def test_excuses_come_from_the_journal():
 
     assert excuses.changed_workloads(previous, {"a": "1", "b": "2", "c": "1"}) == {"b", "c"}
     assert (excuses.changed_workloads({}, {"a": "1"}), excuses.accepted_in(previous)) == (set(), ("n1",))
+
+
+def test_job_is_not_a_workload_to_keep_running():
+    assert health(workloads=[replace(AGENT, kind="Job")]).workloads == {}
