@@ -7,7 +7,7 @@ that is still pending in Prometheus is not listed.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -24,8 +24,18 @@ DEFAULT_MATCHERS = ('severity!="none"',)
 #: Alertmanager keeps alerts only in memory, so after a restart it lacks them until Prometheus sends them again.
 #: Source: Prometheus, `--rules.alert.resend-delay` and `evaluation_interval`: one minute each by default.
 REFILL_S = 120.0
+WATCHDOG = "Watchdog"
+NO_WATCHDOG = f"{WATCHDOG} has stopped firing, so Prometheus may be down"
+#: Alerts that a run has to cause, and that only finishing it clears.
+#: Source: kube-prometheus, `kubernetesControlPlane-prometheusRule.yaml`: it fires after 15 minutes of mixed minors.
+_UNAVOIDABLE = ("KubeVersionMismatch",)
+#: Source: kube-prometheus, `kubeStateMetrics-serviceMonitor.yaml`: `instance` is the address of the exporter's pod, and
+#: rules such as KubeJobFailed keep it.
+_EXPORTER = "kube-state-metrics"
+#: Labels of objects that belong to no node.
+_OBJECTS = ("job_name", "cronjob", "deployment", "statefulset", "daemonset", "persistentvolumeclaim")
 #: The labels that say what an alert is about, best first.
-_SUBJECTS = ("node", "pod", "instance", "namespace")
+_SUBJECTS = (*_OBJECTS, "node", "pod", "instance", "namespace")
 _MATCHER = re.compile(
     r'\s*(?P<label>[A-Za-z_][\w.]*)\s*(?P<sign>=~|!~|!=|=)\s*(?P<value>"(?:\\.|[^"\\])*"|[^"=,]*?)\s*'
 )
@@ -99,14 +109,47 @@ def judge(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResu
         return CheckResult(check, error=f"{check.alertmanager} does not respond like an Alertmanager")
     matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
     firing = (alert for alert in alerts if alert.status.state != "suppressed")
-    selected = (alert for alert in firing if all(matcher.holds(alert.labels) for matcher in matchers))
-    problems = {alert.fingerprint: f"{_describe(alert)} is firing" for alert in selected}
+    selected = [alert for alert in firing if _counts(alert, matchers)]
+    subjects = {alert.fingerprint: _subject(alert) if check.by_subject else alert.fingerprint for alert in selected}
+    problems = {subjects[alert.fingerprint]: f"{_describe(alert)} is firing" for alert in selected}
     is_new = status.at - started.timestamp() < REFILL_S
     incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if is_new else ""
-    return CheckResult(check, problems, incomplete=incomplete)
+    has_watchdog = any(alert.labels.get("alertname") == WATCHDOG for alert in alerts)
+    if check.needs_watchdog and not has_watchdog and not is_new:
+        problems[f"no {WATCHDOG}"] = NO_WATCHDOG
+    return CheckResult(check, problems, incomplete=incomplete, fingerprints=subjects, has_watchdog=has_watchdog)
+
+
+def _counts(alert: _Alert, matchers: Sequence[Matcher]) -> bool:
+    name = alert.labels.get("alertname", "")
+    if name in _UNAVOIDABLE and not any(name in matcher.pattern.pattern for matcher in matchers):
+        return False
+    return all(matcher.holds(alert.labels) for matcher in matchers)
+
+
+def _stable_labels(alert: _Alert) -> dict[str, str]:
+    """Return the labels without those that only say where the exporter runs."""
+    labels = alert.labels
+    changing: set[str] = set()
+    if any(label in labels for label in _OBJECTS):
+        changing = {"instance", "node"}
+    if any(_EXPORTER in labels.get(label, "") for label in ("job", "service")):
+        changing.add("instance")
+    if _EXPORTER in labels.get("pod", ""):
+        changing.add("pod")
+    return {label: value for label, value in labels.items() if label not in changing}
+
+
+def _subject(alert: _Alert) -> str:
+    """Return a key that stays the same when the alert's exporter moves."""
+    labels = _stable_labels(alert)
+    if labels == alert.labels:
+        return alert.fingerprint
+    return ",".join(f"{label}={value!r}" for label, value in sorted(labels.items()))
 
 
 def _describe(alert: _Alert) -> str:
     name = alert.labels.get("alertname", "an alert")
-    subject = next((alert.labels[label] for label in _SUBJECTS if label in alert.labels), "")
+    labels = _stable_labels(alert)
+    subject = next((labels[label] for label in _SUBJECTS if label in labels), "")
     return f"{name} ({subject})" if subject else name

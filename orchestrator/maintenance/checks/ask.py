@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import time
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 
 import msgspec
@@ -20,7 +21,9 @@ UNHEALTHY = 1
 _MOST_CHARACTERS = 200
 
 
-def first_results(source: CheckSource, checks: Iterable[HealthCheck]) -> list[CheckResult]:
+def first_results(
+    source: CheckSource, checks: Iterable[HealthCheck], wall: Callable[[], float] = time.time
+) -> list[CheckResult]:
     """Run the checks that apply to this cluster. Their results carry the checks with `path` filled in."""
     groups, types = cache(source.api_groups), cache(source.resource_types)
     located, failed = [], []
@@ -42,19 +45,19 @@ def first_results(source: CheckSource, checks: Iterable[HealthCheck]) -> list[Ch
             failed.append(CheckResult(check, error=str(err)))
         else:
             located.append(msgspec.structs.replace(check, path=found.path(check.namespace if found.namespaced else "")))
-    return [*ask_all(source, located), *failed]
+    return [*ask_all(source, located, wall()), *failed]
 
 
-def ask_all(source: CheckSource, checks: Sequence[HealthCheck]) -> list[CheckResult]:
-    """Run checks at the same time."""
-    return list(run_all(checks, partial(_ask, source)).values())
+def ask_all(source: CheckSource, checks: Sequence[HealthCheck], now: float | None = None) -> list[CheckResult]:
+    """Run checks at the same time. With `now`, also check the age of Ceph's status."""
+    return list(run_all(checks, partial(_ask, source, now)).values())
 
 
-def _ask(source: CheckSource, check: HealthCheck) -> CheckResult:
+def _ask(source: CheckSource, now: float | None, check: HealthCheck) -> CheckResult:
     try:
         if check.objects:
             _, name = objects.kind_and_name(check)
-            return objects.judge(check, source.manifests(check.path, selector=check.selector, name=name))
+            return objects.judge(check, source.manifests(check.path, selector=check.selector, name=name), now)
         if check.alertmanager:
             # The alerts come first: if Alertmanager restarts in between, its status says so.
             listed = _read_alertmanager(source, check, alerts.ALERTS)

@@ -152,6 +152,7 @@ class CheckReader:
             self._report(node, "`for` is missing, such as `for: condition=Ready`")
         if not fields.get("name"):
             return None
+        fields["by_subject"] = "alertmanager" in given
         directory = str(self.path.absolute().parent) if "command" in given else ""
         return HealthCheck(**fields, source=f"{self.path}:{node.start_mark.line + 1}", directory=directory)
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from orchestrator.kube import jsonpath, wait_for
 from orchestrator.kube.discovery import ResourceType
+from orchestrator.maintenance.checks import storage
 from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
 
 
@@ -27,20 +28,45 @@ def find_type(kind: str, served: Iterable[ResourceType]) -> ResourceType:
     return (core or found)[0]
 
 
-def judge(check: HealthCheck, manifests: Sequence[Mapping[str, Any]]) -> CheckResult:
-    """Return the objects that do not meet the check. As for `kubectl wait`, it is an error if there are none."""
+def judge(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: float | None = None) -> CheckResult:
+    """Return the objects that do not meet the check. As for `kubectl wait`, it is an error if there are none.
+
+    With `now`, a stale status of Ceph is an error too.
+    """
     wanted = [text.lower() for text in check.wait_for]
     if wait_for.DELETE in wanted:
         return CheckResult(check, {_key(each): f"{_key(each)} exists" for each in manifests})
     if not manifests and not check.optional:
         missing = f"no object matches {check.objects}"
         return CheckResult(check, {"": missing}) if wait_for.CREATE in wanted else CheckResult(check, error=missing)
+    kind, _ = kind_and_name(check)
+    ceph_clusters = manifests if kind == storage.CEPH else ()
+    for ceph in ceph_clusters:
+        if check.updated and now is not None and (why := storage.why_stale(ceph, now)):
+            return CheckResult(check, error=f"{_key(ceph)}: {why}")
+    changing = (each for each in manifests if kind == storage.LONGHORN and storage.is_in_transition(each))
     try:
-        problems = dict(_problems(check, manifests))
+        unsettled = dict(_problems(check, changing))
+        problems = {subject: text for subject, text in _problems(check, manifests) if subject not in unsettled}
     except wait_for.AmbiguousPath as err:
         return CheckResult(check, error=str(err))
     versions = {_key(each): version for each in manifests for version in _values(check.updated, each)}
-    return CheckResult(check, problems, versions=versions)
+    numbers, worse = _compare_numbers(check, ceph_clusters if problems else ())
+    return CheckResult(check, problems | worse, versions=versions, unsettled=unsettled, numbers=numbers)
+
+
+def _compare_numbers(
+    check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]]
+) -> tuple[dict[str, float], dict[str, str]]:
+    """Return the numbers in Ceph's warnings, and a problem for each that has grown since the run began."""
+    before, numbers, worse = dict(check.known_numbers), {}, {}
+    for ceph in ceph_clusters:
+        for name, value, message in storage.ceph_numbers(ceph):
+            subject = f"{_key(ceph)} {name}"
+            numbers[subject] = value
+            if subject in before and storage.is_worse(name, before[subject], value):
+                worse[subject] = f"{_key(ceph)} is worse than before the run: {message}"
+    return numbers, worse
 
 
 def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:

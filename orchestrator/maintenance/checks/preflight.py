@@ -6,17 +6,28 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from orchestrator.maintenance.checks.alerts import proxied_service
 from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 STORAGE_DEGRADED, UNAVAILABLE, FAILING = "StorageDegraded", "HealthCheckUnavailable", "HealthCheckFailing"
 BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
+#: Source: kube-prometheus, `alertmanager-networkPolicy.yaml`: only Prometheus may connect to the web port.
+_POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's does, allow it or use Alertmanager's URL"
 
 
 def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
     """Return the checks without what already fails. One that cannot be run is left out: the user has to accept that."""
     usable = (each for each in results if not each.error)
-    return tuple(msgspec.structs.replace(each.check, known=tuple(each.problems)) for each in usable)
+    return tuple(
+        msgspec.structs.replace(
+            each.check,
+            known=(*each.problems, *each.unsettled),
+            known_numbers=tuple(each.numbers.items()),
+            needs_watchdog=each.has_watchdog,
+        )
+        for each in usable
+    )
 
 
 def findings(results: Iterable[CheckResult]) -> Iterator[Finding]:
@@ -26,6 +37,8 @@ def findings(results: Iterable[CheckResult]) -> Iterator[Finding]:
         if result.error:
             text = f"health check {check.name} cannot be run: {result.error}"
             remedy = f"fix that, or the check ({check.source}); if you accept this, the run skips the check"
+            if proxied_service(check.alertmanager):
+                remedy += f"\n{_POLICY_HINT}"
             yield Finding(UNAVAILABLE, Severity.ERROR, CLUSTER, text, remedy)
         elif result.problems and check.storage:
             text = f"storage is not healthy, so taking a node down may lose data. {check.name}: {result.failure}"

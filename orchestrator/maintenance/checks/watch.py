@@ -56,7 +56,7 @@ class CheckWatch:
         if disrupted and not result.error:
             first = wait.first_versions.setdefault(check.name, result.versions)
             outdated = [key for key, version in result.versions.items() if first.get(key) == version]
-        problem = result.failure or result.incomplete
+        problem = result.failure or result.undecided
         if outdated and not problem:
             problem = f"waiting for a new status of {names(outdated)}"
         if problem:

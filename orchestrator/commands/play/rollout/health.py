@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 from orchestrator.commands.play.rollout.model import RolloutCluster
 from orchestrator.errors import ApiForbidden, OrchestratorError
+from orchestrator.maintenance.checks.alerts import NO_WATCHDOG
 from orchestrator.maintenance.checks.ask import first_results
-from orchestrator.maintenance.checks.model import MOST_PROBLEMS
+from orchestrator.maintenance.checks.model import MOST_PROBLEMS, CheckResult
 from orchestrator.maintenance.fleet.connection import connected
 from orchestrator.maintenance.verification.facts import ClusterHealth, RunScope, compare, crash_looping
 from orchestrator.maintenance.verification.reading import check_problems, read_health
@@ -29,6 +30,17 @@ class HealthSample:
     problems: Mapping[str, str] = field(default_factory=dict)  # a key that stays the same -> the problem
     errors: tuple[str, ...] = ()  # what could not be checked
     health: ClusterHealth | None = None  # None if the user may not read pods and workloads
+    watchdogs: Mapping[str, bool] = field(default_factory=dict)  # each alert check -> whether Watchdog is firing
+    renamed: Mapping[str, str] = field(default_factory=dict)  # an alert's key in older releases -> its key now
+
+    def first_known(self) -> list[str]:
+        """Return what to record before the cluster's run: its problems, and the Watchdogs that must keep firing."""
+        return [*self.problems, *(_watchdog_key(check) for check, firing in self.watchdogs.items() if firing)]
+
+    def still_known(self, known: Collection[str]) -> list[str]:
+        """Return `known` without what has recovered. Alerts stay: they disappear for a while if an exporter moves."""
+        keys = (self.renamed.get(key, key) for key in known)
+        return [key for key in keys if key in self.problems or key.partition(": ")[0] in self.watchdogs]
 
     def regressions(self, baseline: ClusterHealth | None) -> list[str]:
         """Compare with the cluster before its run. A changed spec is no excuse, as it may be the playbook's work."""
@@ -39,8 +51,16 @@ class HealthSample:
 
     def failure(self, known: Collection[str], baseline: ClusterHealth | None) -> str:
         """Return why the cluster is not healthy, apart from the `known` problems; "" if it is."""
-        new = (text for key, text in self.problems.items() if key not in known)
+        old = set(self.still_known(known))
+        new = [text for key, text in self.problems.items() if key not in old]
+        for check, firing in self.watchdogs.items():
+            if not firing and _watchdog_key(check) in old:
+                new.append(f"{check}: {NO_WATCHDOG}")
         return names([*self.errors, *new] or self.regressions(baseline), MOST_PROBLEMS)
+
+
+def _watchdog_key(check: str) -> str:
+    return f"{check}: needs Watchdog"
 
 
 def sample_health(cluster: RolloutCluster) -> HealthSample:
@@ -49,12 +69,23 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
         with connected(cluster.entry, PATIENCE_S) as connection:
             joined_by = connection.clock.wall() - _JOINING_S
             nodes = [node for node in connection.read_only.nodes() if node.created < joined_by]
-            results = first_results(connection.read_only, cluster.checks)
+            results = first_results(connection.read_only, cluster.checks, connection.clock.wall)
             health = None
             with suppress(ApiForbidden):
                 health = read_health(connection.read_only, partial(crash_looping, now=connection.clock.wall()))
     except OrchestratorError as err:
         return HealthSample(errors=(str(err),))
     problems = {f"node/{node.name}": f"{node.name} is not Ready" for node in nodes if not node.ready}
+    return build_sample(problems, results, health)
+
+
+def build_sample(
+    node_problems: dict[str, str], results: Sequence[CheckResult], health: ClusterHealth | None
+) -> HealthSample:
+    """Combine what was read from a cluster."""
     errors = (f"{r.check.name} cannot be checked: {why}" for r in results if (why := r.error or r.incomplete))
-    return HealthSample(problems | check_problems(results), tuple(errors), health)
+    watchdogs = {r.check.name: r.has_watchdog for r in results if r.check.alertmanager and not r.error}
+    renamed = {
+        f"{r.check.name}: {old}": f"{r.check.name}: {new}" for r in results for old, new in r.fingerprints.items()
+    }
+    return HealthSample(node_problems | check_problems(results), tuple(errors), health, watchdogs, renamed)

@@ -124,7 +124,7 @@ class StageRunner:
             standing.waiting[name] = closed
         elif not record.started:
             sample = self.sample_health(cluster)
-            record.known = list(sample.problems)
+            record.known = sample.first_known()
             record.baseline = sample.health
         return name not in standing.waiting and not self._is_held(stage, name, standing)  # the sample takes a while
 
@@ -206,7 +206,7 @@ class StageRunner:
             elif record.healthy_since is None:
                 record.healthy_since = now
             if not sample.errors:
-                record.known = [key for key in record.known if key in sample.problems]
+                record.known = sample.still_known(record.known)
             if record.healthy_since is not None and (end := record.healthy_since + stage.soak_s) > now:
                 standing.waiting[name] = f"soaks until {datetime.fromtimestamp(end, UTC):%a %Y-%m-%d %H:%M} UTC"
         self._save()

@@ -7,13 +7,14 @@ from pathlib import Path
 import pytest
 
 from orchestrator.commands.play.rollout import output
-from orchestrator.commands.play.rollout.health import HealthSample
+from orchestrator.commands.play.rollout.health import HealthSample, build_sample
 from orchestrator.commands.play.rollout.model import ClusterRun, FleetRollout, RolloutCluster, RunState
 from orchestrator.commands.play.rollout.record import ClusterRecord, locked_record, open_journal
 from orchestrator.commands.play.rollout.stages import StageRunner
 from orchestrator.engine import runs
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiUnreachable
+from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.fleet.model import FleetCluster, FleetStage
 from orchestrator.maintenance.verification.facts import ClusterHealth, WorkloadHealth
 from tests.fakes.crash import Crash
@@ -230,3 +231,22 @@ def test_failed_run_can_be_retried_behind_a_cluster_that_was_added(clusters):
     codes = [clusters.call(stage("a", "new"), stage("b"), retried=["b"]) for _ in range(2)]
 
     assert (codes, clusters.started) == ([4, 0], ["a", "b", "b", "new"])
+
+
+def soak_with_alerts(clusters, **found):
+    result = CheckResult(HealthCheck("alerts", alertmanager="http://a"), **found)
+    clusters.sample = lambda _: build_sample({}, [result], None)
+    return clusters.call(stage("a", soak_s=HOUR_S))
+
+
+def test_alert_that_was_recorded_by_fingerprint_stays_known_across_a_gap(clusters):
+    assert soak_with_alerts(clusters, problems={"f1": "firing"}) == 4
+    assert soak_with_alerts(clusters, problems={"job": "firing"}, fingerprints={"f1": "job"}) == 4
+    assert soak_with_alerts(clusters) == 4
+    assert soak_with_alerts(clusters, problems={"job": "firing"}, fingerprints={"f2": "job"}) == 4
+
+
+def test_dead_prometheus_holds_the_soak(clusters):
+    codes = [soak_with_alerts(clusters, has_watchdog=firing) for firing in (True, False, False, True)]
+
+    assert codes == [4, 20, 20, 4]

@@ -36,7 +36,8 @@ class Replicas:
 
     def _check_ceph(self):
         """So rarely that a node can go and return in between."""
-        details = {**self.warnings, **({} if self.copies == len(WORKERS) else {"PG_DEGRADED": {}})}
+        degraded = {"PG_DEGRADED": {"message": "30 pgs degraded"}}
+        details = {**self.warnings, **({} if self.copies == len(WORKERS) else degraded)}
         health = "HEALTH_WARN" if details else "HEALTH_OK"
         self.report = {"health": health, "details": details, "lastChecked": str(self._site.wall())}
         self._site.after(400.0, self._check_ceph)
@@ -264,3 +265,32 @@ def test_node_that_was_uncordoned_is_drained_again_without_checking_what_its_hoo
     operator.world.resume()
 
     assert operator.site.machines["node-1"].boots == 2
+
+
+@pytest.mark.slow
+def test_accepted_degradation_does_not_hide_the_rebuild(operator):
+    replicas = Replicas(operator.site).as_ceph()
+    replicas.warnings["PG_DEGRADED"] = {"message": "1 pg degraded"}
+    operator.site.pass_time(400)
+
+    operator.run(*REBOOT, "--accept", "StorageDegraded")
+
+    assert replicas.fewest == 2
+
+
+def test_stale_ceph_status_blocks_the_start(operator):
+    Replicas(operator.site).as_ceph().report["lastChecked"] = "2020-01-01T00:00:00Z"
+
+    refused = operator.type(*REBOOT)
+
+    assert (refused.code, "HealthCheckUnavailable" in refused.text) == (20, True)
+
+
+def test_dead_prometheus_stops_the_roll(operator):
+    names = ["Watchdog"]
+    operator.configure(health_checks=[serve_alerts(operator.site, names)], health_timeout="1m")
+
+    with pytest.raises(GoalNotReached, match="Watchdog has stopped firing"):
+        operator.run(*REBOOT, life=At(("cordon", "node-1"), names.clear))
+
+    assert operator.world.order("cordon") == ["node-1"]
