@@ -31,7 +31,7 @@ _SELECTING = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
-#: For the dry run of a playbook step: the file and line of the step.
+#: For the dry run of a playbook step: which step it is, such as `step2`.
 STEP_PLACE = "ORCHESTRATOR_STEP_PLACE"
 #: A command with this option takes its value also as the words after `--`.
 TRAILING_COMMAND = "--command"
@@ -324,8 +324,9 @@ process = Process()
 def retry_command(err: OrchestratorError) -> str:
     """Return the typed command with the flags that the error asks for; "" if it asks for none."""
     flags = err.with_flags
-    if flags and (place := os.environ.get(STEP_PLACE)):
-        given = (flag.strip().replace("=", " ", 1).partition(" ") for flag in " ".join(flags).split("--")[1:])
-        keys = ", ".join(f"{key}: {value or 'true'}" for key, _, value in given)
-        return f"{place}: add to this step: {keys}"
+    if flags and process.line and (step := os.environ.get(STEP_PLACE)):
+        from orchestrator.cli.step_options import as_play_flags  # noqa: PLC0415  only in playbooks
+
+        command, _ = find_command(process.line.root, process.line.words)
+        return f"add to the play command: {as_play_flags(flags, step, command)}"
     return process.line.repeat_with(flags) if process.line and flags else ""

@@ -34,24 +34,46 @@ def drain_option(*names: str, **settings: Any) -> Any:
 
 
 Force = Annotated[
-    bool, drain_option("--force", help="Also evict pods that have no controller. They are deleted permanently.")
+    bool,
+    drain_option(
+        "--force/--no-force",
+        envvar="ORCHESTRATOR_FORCE_DRAIN",
+        show_default=False,
+        help="Also evict pods that have no controller. They are deleted permanently.",
+    ),
 ]
 EmptyDir = Annotated[
-    bool, drain_option("--delete-emptydir-data", help="Also evict pods with emptyDir volumes, which deletes that data.")
+    bool,
+    drain_option(
+        "--delete-emptydir-data/--no-delete-emptydir-data",
+        envvar="ORCHESTRATOR_DELETE_EMPTYDIR_DATA",
+        show_default=False,
+        help="Also evict pods with emptyDir volumes, which deletes that data.",
+    ),
 ]
 Grace = Annotated[
     int,
     drain_option(
-        "--grace-period", metavar="SECONDS", show_default="each pod's own", help="Time for each pod to terminate."
+        "--grace-period",
+        metavar="SECONDS",
+        envvar="ORCHESTRATOR_GRACE_PERIOD",
+        show_default="each pod's own",
+        help="Time for each pod to terminate.",
     ),
 ]
 DrainTimeout = Annotated[
-    str, drain_option("--drain-timeout", metavar="DURATION", help="Time limit for each node's drain; 0 means no limit.")
+    str,
+    drain_option(
+        "--drain-timeout",
+        metavar="DURATION",
+        envvar="ORCHESTRATOR_DRAIN_TIMEOUT",
+        help="Time limit for each node's drain; 0 means no limit.",
+    ),
 ]
 ReplacementTimeout = Annotated[
     str,
     drain_option(
-        "--replacement-timeout", metavar="DURATION",
+        "--replacement-timeout", metavar="DURATION", envvar="ORCHESTRATOR_REPLACEMENT_TIMEOUT",
         help="How long to wait for a new pod to become Ready before evicting the last pod of a workload without a PDB.",
     ),
 ]  # fmt: skip
@@ -87,7 +109,7 @@ EvictLast = Annotated[
 Interrupt = Annotated[
     list[str] | None,
     drain_option(
-        "--interrupt", metavar="NAMESPACE/NAME",
+        "--interrupt", metavar="NAMESPACE/NAME", envvar="ORCHESTRATOR_INTERRUPT",
         help="Accept downtime of this workload: delete its pods last, despite its PDB, and wait until it is back. "
         "Can be repeated.",
     ),

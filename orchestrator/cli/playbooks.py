@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from orchestrator import suggest
 from orchestrator.cli.command_line import root_command
 from orchestrator.cli.main import usage_mistake
+from orchestrator.cli.step_options import STEP_OPTION, with_options
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.maintenance.playbooks.commands import words_of
@@ -46,9 +48,15 @@ def _list_hint() -> str:
 
 
 def given_variables(given: Sequence[str]) -> dict[str, str]:
-    """Return the values of `--var`."""
+    """Return the values of `--var`. A repeated step option has a line for each value."""
     pairs = [text.partition("=") for text in given]
-    for name, equals, _ in pairs:
+    values: dict[str, str] = {}
+    for name, equals, value in pairs:
+        if STEP_OPTION.fullmatch(name):
+            if not value:
+                raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
+            values[name] = f"{values[name]}\n{value}" if name in values else value
+            continue
         if not equals and NAME.fullmatch(name):
             raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
         if not NAME.fullmatch(name.strip()):
@@ -56,7 +64,8 @@ def given_variables(given: Sequence[str]) -> dict[str, str]:
                 f'invalid --var "{name}": must be NAME=VALUE',
                 remedy="repeat the flag for each variable: -e version=1.37 -e node=node-1",
             )
-    return {name.strip(): value for name, _, value in pairs}
+        values[name.strip()] = value
+    return values
 
 
 def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int, tuple[str, ...]]]:
@@ -65,9 +74,13 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
     The error lists each mistake with its line.
     """
     text = read_text(path, kind="playbook", remedy=_list_hint())
-    playbook, mistakes = parse(text, given, path)
+    options = {name: value for name, value in given.items() if STEP_OPTION.fullmatch(name)}
+    variables = {name: value for name, value in given.items() if name not in options}
+    playbook, mistakes = parse(text, variables, path)
     words: dict[int, tuple[str, ...]] = {}
     root = root_command()
+    if not mistakes:
+        playbook = replace(playbook, tasks=with_options(playbook.tasks, options, root))
     for number, task in enumerate(playbook.tasks, start=1):  # several steps can share a line
         if task.command:
             words[number], wrong = words_of(task, root)

@@ -17,6 +17,7 @@ import msgspec
 import yaml
 
 from orchestrator import suggest
+from orchestrator.cli.drain_flags import accepted_risks
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
 from orchestrator.decoding import convert
@@ -26,7 +27,8 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.checks import settings as roll
 from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.eviction.params import MoveFirst, parse_exceptions
+from orchestrator.maintenance.eviction.interrupts import parse_workloads
+from orchestrator.maintenance.eviction.params import AT_RISK, MoveFirst, parse_exceptions
 from orchestrator.maintenance.storage import retention
 from orchestrator.yaml_file import Mistake, load, read_text
 
@@ -61,6 +63,13 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     ssh: bool | msgspec.UnsetType = msgspec.UNSET
     owner: str | msgspec.UnsetType = msgspec.UNSET
     on_end: str | msgspec.UnsetType = msgspec.UNSET
+    force_drain: bool | msgspec.UnsetType = msgspec.UNSET
+    delete_emptydir_data: bool | msgspec.UnsetType = msgspec.UNSET
+    grace_period: int | msgspec.UnsetType = msgspec.UNSET
+    drain_timeout: str | msgspec.UnsetType = msgspec.UNSET
+    replacement_timeout: str | msgspec.UnsetType = msgspec.UNSET
+    interrupt: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    accept_at_risk: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     move_first: MoveFirst | msgspec.UnsetType = msgspec.UNSET
     move_first_of: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     wait_for_jobs: str | msgspec.UnsetType = msgspec.UNSET
@@ -73,16 +82,27 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     services: Services = Services()
 
 
-#: Key in the file -> the equivalent environment variable.
-VARIABLES = {
-    "ssh": "ORCHESTRATOR_SSH",
-    "owner": "ORCHESTRATOR_OWNER",
-    "on-end": "ORCHESTRATOR_ON_END",
+#: The settings of drains. A setting applies to the options that have its variable, whatever their flags are called.
+DRAIN_VARIABLES = {
+    "force-drain": "ORCHESTRATOR_FORCE_DRAIN",
+    "delete-emptydir-data": "ORCHESTRATOR_DELETE_EMPTYDIR_DATA",
+    "grace-period": "ORCHESTRATOR_GRACE_PERIOD",
+    "drain-timeout": "ORCHESTRATOR_DRAIN_TIMEOUT",
+    "replacement-timeout": "ORCHESTRATOR_REPLACEMENT_TIMEOUT",
+    "interrupt": "ORCHESTRATOR_INTERRUPT",
+    "accept-at-risk": "ORCHESTRATOR_DESPITE",
     "move-first": "ORCHESTRATOR_MOVE_FIRST",
     "move-first-of": "ORCHESTRATOR_MOVE_FIRST_OF",
     "wait-for-jobs": "ORCHESTRATOR_WAIT_FOR_JOBS",
     "evict-last": "ORCHESTRATOR_EVICT_LAST",
     "eviction-requests": "ORCHESTRATOR_EVICTION_REQUESTS",
+}
+#: Key in the file -> the equivalent environment variable.
+VARIABLES = {
+    "ssh": "ORCHESTRATOR_SSH",
+    "owner": "ORCHESTRATOR_OWNER",
+    "on-end": "ORCHESTRATOR_ON_END",
+    **DRAIN_VARIABLES,
     "before-node": "ORCHESTRATOR_BEFORE_NODE",
     "after-node": "ORCHESTRATOR_AFTER_NODE",
     "hooks-on-node": "ORCHESTRATOR_HOOKS_ON_NODE",
@@ -196,7 +216,13 @@ def _unparsable(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]
         checks.append((["services", "hosts", at], partial(check_destination, text)))
     for at, text in enumerate(read.services.units or ()):
         checks.append((["services", "units", at], partial(parse_unit, text)))
-    checks.append((["wait-for-jobs"], partial(duration, read.wait_for_jobs or "0", "wait-for-jobs")))
+    for at, text in enumerate(read.interrupt or ()):
+        checks.append((["interrupt", at], partial(parse_workloads, [text])))
+    for at, text in enumerate(read.accept_at_risk or ()):
+        checks.append((["accept-at-risk", at], partial(accepted_risks, [f"{AT_RISK}={text}"], None)))
+    for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
+        text = getattr(read, key.replace("-", "_")) or "0"
+        checks.append(([key], partial(duration, text, key)))
     for place, check in checks:
         try:
             check()

@@ -9,7 +9,7 @@ import typer
 from lab.installation import CHECKOUT
 from lab.versions import KUBERNETES
 from orchestrator.cli.main import app
-from orchestrator.cli.settings_file import settings
+from orchestrator.cli.settings_file import DRAIN_VARIABLES, settings
 from orchestrator.commands.doctor import checks as checkup
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.maintenance.storage import retention
@@ -116,8 +116,7 @@ def test_the_pages_mention_every_command():
 def test_documented_variables_match_the_flags():
     named = set(re.findall(r"\bORCHESTRATOR_[A-Z_]+", ETCD + PAGES["docs/reference/settings.md"]))
 
-    others = {"ORCHESTRATOR_ON_END", "ORCHESTRATOR_MOVE_FIRST", "ORCHESTRATOR_MOVE_FIRST_OF"}  # not of `etcd`
-    others |= {"ORCHESTRATOR_WAIT_FOR_JOBS", "ORCHESTRATOR_EVICT_LAST", "ORCHESTRATOR_EVICTION_REQUESTS"}
+    others = {"ORCHESTRATOR_ON_END", *DRAIN_VARIABLES.values()}  # not of `etcd`
     others |= {"ORCHESTRATOR_SERVICE_HOSTS", "ORCHESTRATOR_SERVICE_UNITS"}  # without flags
     others |= {"ORCHESTRATOR_BEFORE_NODE", "ORCHESTRATOR_AFTER_NODE", "ORCHESTRATOR_HOOKS_ON_NODE"}
     assert {str(parameter.envvar) for parameter in options().values()} == named - others

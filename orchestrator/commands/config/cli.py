@@ -101,7 +101,7 @@ def _roll_rows(own: RollSettings, path: Path) -> list[tuple[str, str, str]]:
     return [(key, str(path) if is_set else "default", value) for key, is_set, value in values]
 
 
-def _on_one_line(value: bool | str | list[str]) -> str:  # noqa: FBT001  a value, not a switch
-    if isinstance(value, bool):
+def _on_one_line(value: int | str | list[str]) -> str:
+    if isinstance(value, int):  # including booleans
         return str(value).lower()
     return " ".join(value if isinstance(value, list) else value.split())

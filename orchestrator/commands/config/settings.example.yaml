@@ -10,6 +10,19 @@
 ## A shell command to run on this machine after each run. See `orchestrator help runs`.
 #on-end: /usr/local/bin/notify "$ORCHESTRATOR_TITLE" "$ORCHESTRATOR_OUTCOME" "$ORCHESTRATOR_ERROR"
 
+## Let drains evict pods with emptyDir volumes, which deletes that data.
+#delete-emptydir-data: true
+## Let drains evict pods that have no controller, like --force. They are deleted permanently.
+#force-drain: false
+## Seconds for each evicted pod to terminate. With -1, each pod's own grace period applies.
+#grace-period: -1
+## Time limits for each node's drain, and for a replacement pod to become Ready.
+#drain-timeout: 30m
+#replacement-timeout: 5m
+## Accept downtime of these workloads: delete their pods last, despite their PDBs.
+#interrupt: [shop/db]
+## Continue even if these workloads would block a drain or lose data.
+#accept-at-risk: [shop/cache]
 ## Whether drains start a pod's replacement before evicting it: never, auto or always.
 #move-first: auto
 ## The same for individual Deployments: NAMESPACE/NAME=WHEN.

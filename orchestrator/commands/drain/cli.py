@@ -55,7 +55,7 @@ IgnoreDaemonSets = Annotated[
 Timeout = Annotated[
     str,
     typer.Option(
-        "--timeout", "--drain-timeout", metavar="DURATION",
+        "--timeout", "--drain-timeout", metavar="DURATION", envvar="ORCHESTRATOR_DRAIN_TIMEOUT",
         help="Time limit for each node, such as 5m; 0 means no limit. --drain-timeout is a synonym.",
     ),
 ]  # fmt: skip

@@ -103,7 +103,13 @@ def play(
     ] = None,
     *,
     variable: Annotated[
-        list[str] | None, typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a variable. Can be repeated.")
+        list[str] | None,
+        typer.Option(
+            "--var",
+            "-e",
+            metavar="NAME=VALUE",
+            help="Set a variable, or an option of steps: drain.KEY=VALUE, step2.KEY=VALUE. Can be repeated.",
+        ),
     ] = None,
     show_schema: Annotated[
         bool, typer.Option("--schema", help="Print the JSON Schema of playbooks, for editors.")
@@ -186,7 +192,7 @@ def _play(
         known = replace(known, variables={**member.script_variables(app), **known.variables})
     plan = plan_of(known, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
-        _dry_run_steps(app, path, known, commands, quiet=False)
+        _dry_run_steps(app, known, commands, quiet=False)
         raise typer.Exit(WORK_NEEDED)
     steps = count(len(known.tasks), "step")
     summary = f"Cluster {_place(app)}: {title} ({steps}{describe_risks(words.values())})"
@@ -194,7 +200,7 @@ def _play(
     while True:
         if wait:
             wait_for_others(app, deadline)
-        _dry_run_steps(app, path, known, commands, quiet=quiet)
+        _dry_run_steps(app, known, commands, quiet=quiet)
         try:
             perform.carry_out(app, plan, common.output, "finished", summary=summary, metadata=metadata)
         except OrchestratorError as err:
@@ -307,9 +313,7 @@ def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -
     )
 
 
-def _dry_run_steps(
-    app: App, path: Path, playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, quiet: bool
-) -> None:
+def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, quiet: bool) -> None:
     """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
     log, wrong = discard if quiet else say, []
     for number, task in enumerate(playbook.tasks, start=1):
@@ -320,7 +324,7 @@ def _dry_run_steps(
             argv = own_command(*commands[number].line("--dry-run"))
             try:
                 with program_output(quiet=quiet) as output:
-                    env = {**os.environ, **playbook.environment, STEP_PLACE: f"{path}:{task.line + 1}"}
+                    env = {**os.environ, **playbook.environment, STEP_PLACE: f"step{number}"}
                     code = child_process.run(argv, start=app.start_process, env=env, **output).returncode
                     if code not in _FINE:
                         raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)

@@ -60,7 +60,7 @@ def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
     flags: list[str] = []
     given: list[str] = []
     for key, values in task.flags.items():
-        option = f"--{key.lstrip('-').lower().replace('_', '-')}"
+        option = option_name(key)
         if key.lower() in arguments or not key:
             given += [value.text for value in values]
             mistakes += _words_in_one(values, is_node="nodes" in arguments and "--nodes" not in options)
@@ -74,6 +74,11 @@ def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
         else:
             flags += _option(option, options, values, mistakes)
     return (*path, *flags, *(["--", *given] if given else [])), mistakes
+
+
+def option_name(key: str) -> str:
+    """Return the flag that a key of a step stands for."""
+    return f"--{key.lstrip('-').lower().replace('_', '-')}"
 
 
 def _words_in_one(values: tuple[Text, ...], *, is_node: bool) -> Iterator[Mistake]:

@@ -155,7 +155,7 @@ def test_missing_flag_is_suggested_as_a_key_with_its_line(desk, api):
 
     done = desk.run("play", "night.yaml", "--yes")
 
-    assert re.search("hint: night.yaml:3: .*force: true", done.err)
+    assert re.search("hint: .*-e drain.force-drain=true", done.err)
     assert "orchestrator drain" not in done.err
 
 

@@ -154,7 +154,7 @@ def test_anchors_and_merged_keys_are_those_of_yaml():
     )
 
     assert lines(text) == (
-        [("drain", "--force", "--timeout=1m", "--", "n1"), ("drain", "--timeout=1m", "--", "n2")],
+        [("drain", "--force", "--timeout=1m", "--", "n1"), ("drain", "--no-force", "--timeout=1m", "--", "n2")],
         [],
     )
 

@@ -1,0 +1,71 @@
+"""Set options of playbook steps without editing the file: `-e drain.KEY=VALUE` and `-e stepN.KEY=VALUE`.
+
+They are passed like variables, so they also reach schedules, rehearsals and the clusters of a fleet.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from orchestrator.cli.command_line import find_command
+from orchestrator.cli.settings_file import DRAIN_VARIABLES
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.playbooks.commands import OF_PLAY, option_name
+from orchestrator.maintenance.playbooks.file import Task, Text
+
+STEP_OPTION = re.compile(r"(drain|step[0-9]+)\.[a-z][a-z0-9-]*")
+
+
+def with_options(tasks: Sequence[Task], given: Mapping[str, str], root: Any) -> tuple[Task, ...]:
+    """Return the steps with these options. A value has one line for each time that its option was given."""
+    changed = list(tasks)
+    for name, value in sorted(given.items()):  # `stepN` comes after `drain`, and overrides it
+        scope, _, key = name.partition(".")
+        if scope == "drain" and key not in DRAIN_VARIABLES:
+            raise BadUsage(f"--var {name}: unknown drain option", remedy=f"use one of: {', '.join(DRAIN_VARIABLES)}")
+        is_used = False
+        for index, task in enumerate(changed):
+            for option in find_command(root, task.command.split())[0].params if task.command else ():
+                # The variable identifies a drain option. In other commands, the same flag has another meaning.
+                if scope == "drain" and option.envvar == DRAIN_VARIABLES[key]:
+                    flag = option.opts[0]
+                elif scope == f"step{index + 1}" and f"--{key}" in (*option.opts, *option.secondary_opts):
+                    flag = f"--{key}"
+                else:
+                    continue
+                changed[index] = _with_option(task, option, flag, value.split("\n"))
+                is_used = True
+        if not is_used:
+            steps = ", ".join(f"step{number} ({task.name})" for number, task in enumerate(tasks, start=1))
+            raise BadUsage(f"--var {name}: no matching step has this option", remedy=f"the steps are: {steps}")
+    return tuple(changed)
+
+
+def _with_option(task: Task, option: Any, flag: str, texts: list[str]) -> Task:
+    """Extend a repeatable option, or replace the value of any other."""
+    values = tuple(Text(text, task.line) for text in texts)
+    if option.multiple:
+        return replace(task, flags={**task.flags, flag: (*task.flags.get(flag, ()), *values)})
+    spellings = (*option.opts, *option.secondary_opts)
+    others = {key: value for key, value in task.flags.items() if option_name(key) not in spellings}
+    return replace(task, flags={**others, flag: values[-1:]})
+
+
+def as_play_flags(flags: Sequence[str], step: str, command: Any) -> str:
+    """Return the flags of `play` that pass `flags` to the command of a step, such as `step2`."""
+    variables = {name: option.envvar for option in command.params for name in option.opts}
+    drain_keys = {variable: key for key, variable in DRAIN_VARIABLES.items()}
+    words: list[str] = []
+    for text in re.split(r" (?=--)", " ".join(flags)):
+        flag, *values = re.split(r"[ =]", text, maxsplit=1)
+        if flag in OF_PLAY:
+            words += [flag, *values]
+            continue
+        key = drain_keys.get(variables.get(flag) or "")
+        name = f"drain.{key}" if key else f"{step}.{flag.removeprefix('--')}"
+        words += ["-e", f"{name}={values[0] if values else 'true'}"]
+    return shlex.join(words)
