@@ -135,7 +135,8 @@ def usage_mistake(words: Sequence[str]) -> str:
     """Return why a command line would be refused, or "". Nothing is run."""
     command, path = command_line.find_command(_command(), words)
     try:
-        command.make_context(path[-1], list(words[len(path) :]))
+        # A command caches the help option of its first context.
+        command.make_context(path[-1], list(words[len(path) :]), help_option_names=["-h", "--help"])
     except typer.TyperException as err:
         return str(_as_bad_usage(err, " ".join(path)))
     except BadUsage as err:
