@@ -15,8 +15,13 @@ for unit in $given; do
   esac
   [ ! -e "$(hold_of "$unit")" ] || heading held "$unit"
 done
+# A failed listing must not look like an empty one, so the runtime is then reported as unreachable.
+list_running() {
+  ids=$(running "$1" 2> /dev/null) || client=
+  printf %s "$ids" | body
+}
+heading containers; list_running ''
+for pod in "$@"; do heading pod "$pod"; list_running "$pod"; done
 ask client echo "$client"
-ask containers running
-for pod in "$@"; do heading pod "$pod"; running "$pod" | body; done
 ask mounts volume_mounts
 heading end

@@ -1,23 +1,27 @@
 # Manage containers without a kubelet. `find_runtime_client` sets `client` to the binary that reaches the runtime, or "".
-# `running [NAMESPACE/POD]` prints the IDs of running containers, without the pod sandboxes.
+# `running [NAMESPACE/POD]` prints the IDs of running containers, without the pod sandboxes. It fails if the
+# runtime does not respond.
 # `end_container ID SECONDS` sends the stop signal of the image, and kills the container after that time.
 # Source: kubeadm's packages do not depend on cri-tools since 1.32, so a host may have containerd's ctr alone.
 # Source: kubelet, `newContainerLabels`. containerd's CRI plugin has the namespace `k8s.io`, and keeps `StopSignal` in
 # the extension `io.cri-containerd.container.metadata`, which ctr prints in base64.
 # Without a socket, as on a dedicated etcd host, ctr would wait 10 s for one.
 k8s() { [ -S /run/containerd/containerd.sock ] && ctr --namespace k8s.io "$@"; }
+# Source: cri-tools, `cmd/crictl/main.go`: the default timeout is 2 s, which a busy runtime can exceed.
+crictl_ps() { crictl --timeout 10s ps -q "$@"; }
 find_runtime_client() {
   client=
-  if crictl ps -q > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi
+  if crictl_ps > /dev/null 2>&1; then client=crictl; elif k8s tasks ls > /dev/null 2>&1; then client=ctr; fi
 }
 running() (
   pod=${1:-}; space=io.kubernetes.pod.namespace name=io.kubernetes.pod.name
   case $client in
-    crictl) crictl ps -q ${pod:+--label "$space=${pod%/*}" --label "$name=${pod#*/}"} 2> /dev/null ;;
+    crictl) crictl_ps ${pod:+--label "$space=${pod%/*}" --label "$name=${pod#*/}"} 2> /dev/null ;;
     ctr)
       filter='labels."io.cri-containerd.kind"==container'
       [ -z "$pod" ] || filter="$filter,labels.\"$space\"==\"${pod%/*}\",labels.\"$name\"==\"${pod#*/}\""
-      { k8s tasks ls | awk '$3 == "RUNNING" { print $1 }'; k8s containers ls -q "$filter"; } | sort | uniq -d ;;
+      tasks=$(k8s tasks ls) && containers=$(k8s containers ls -q "$filter") || exit
+      { echo "$tasks" | awk '$3 == "RUNNING" { print $1 }'; echo "$containers"; } | sort | uniq -d ;;
   esac
 )
 end_container() (

@@ -2,6 +2,7 @@
 
 import pytest
 
+from orchestrator.commands.cluster.facts import HOST_ACTIVITY, parse_activity
 from tests.fakes.shellhost import ShellHost
 
 HOLD = "/etc/systemd/system/kubelet.service.d/orchestrator-hold-cluster-stop.conf"
@@ -55,3 +56,13 @@ def test_record_is_replaced_and_private(host):
 
     [record] = host.path("/var/lib/new").iterdir()
     assert (record.read_text(), record.stat().st_mode & 0o777) == ("second", 0o600)
+
+
+@pytest.mark.parametrize(("failing_call", "client"), [(0, "crictl"), (2, ""), (3, "")])
+def test_failed_listing_counts_as_an_unreachable_runtime(host, failing_call, client):
+    host.program("crictl", f'echo >> /count; [ "$(grep -c "" /count)" != {failing_call} ] && echo c1')
+
+    activity = parse_activity("n1", host.ask("n1", HOST_ACTIVITY, "", "shop/db"))
+
+    assert activity.client == client
+    assert activity.pods["shop/db"] == ({"c1"} if client else set())
