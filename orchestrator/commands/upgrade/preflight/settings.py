@@ -337,6 +337,13 @@ def starts(situation: Situation) -> Iterator[Finding]:
             text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
             remedy = "upgrade containerd to 2.x, with `apt-get install containerd.io` or from github.com/containerd"
             yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
+        # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
+        cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
+        if cri_o and cri_o.line < target.line:
+            wanted = ".".join(map(str, target.line))
+            text = f"the container runtime is {runtime}, but CRI-O's minor version should match Kubernetes {wanted}"
+            remedy = f"upgrade CRI-O to {wanted} on the node"
+            yield Finding("CriO", Severity.WARNING, host.node, text, remedy)
 
 
 def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> bool:

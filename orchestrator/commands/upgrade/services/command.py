@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 #: The checks for kubeadm clusters that also apply without kubeadm.
 _USUAL = (cluster.nodes, cluster.pods, hosts.clocks, hosts.ready, settings.apis, *applications.CHECKS)
 #: The findings of other checks that need none of kubeadm's files.
-_ALSO = ("EtcdSize", "Containerd")
+_ALSO = ("EtcdSize", "Containerd", "CriO")
 
 
 @dataclass(frozen=True, slots=True)

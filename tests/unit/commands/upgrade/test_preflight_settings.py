@@ -465,3 +465,10 @@ def test_selinux_hosts_get_one_warning_before_1_37(to, warnings):
     hosts = (plane(selinux=True), worker(selinux=True))
 
     assert len(found(situation(*hosts, to=(parse(to),)), "SELinuxMount")) == warnings
+
+
+@pytest.mark.parametrize(("version", "warnings"), [("1.31.0", 1), ("1.36.9", 1), ("1.37.0", 0), ("unknown", 0)])
+def test_cri_o_older_than_the_new_kubelet_is_a_warning(version, warnings):
+    made = situation(nodes=(node("cp1"), node("w1", container_runtime=f"cri-o://{version}")), to=(parse("v1.37.2"),))
+
+    assert [f.severity for f in found(made, "CriO")] == [Severity.WARNING] * warnings
