@@ -30,9 +30,12 @@ kernel_size() {
 # How maintainer scripts restart the container runtime, the kubelet or an active network service. Network services break
 # the pod network when they restart: they remove addresses, routes and rules that they did not create.
 # Source: networkd.conf(5), `ManageForeignRoutes`; Debian's systemd.postinst; systemd.macros of RHEL 9.
+# Restarts of iSCSI disturb attached volumes, and those of keepalived and HAProxy drop connections.
+# Source: Debian 13's postinst of open-iscsi, keepalived and haproxy; longhorn/longhorn#10544.
 networks=$(systemctl list-units --plain --no-legend --state=active \
   systemd-networkd.service NetworkManager.service networking.service nftables.service iptables.service \
   firewalld.service netfilter-persistent.service openvswitch-switch.service openvswitch.service frr.service bird.service \
+  iscsid.service open-iscsi.service keepalived.service haproxy.service \
   2> /dev/null | sed 's/\.service .*/|/' | tr -d '\n')
 RESTARTS="(deb-systemd-invoke|systemctl|systemd-update-helper|invoke-rc.d|service) .*(${networks}containerd|crio|docker|kubelet|kube-|etcd|k3s|rke2)"
 ask kernel kernel_size
