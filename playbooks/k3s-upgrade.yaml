@@ -21,9 +21,17 @@ steps:
           aarch64) file=k3s-arm64 arch=arm64 ;;
           *) echo "unsupported architecture: $(uname -m)" >&2; exit 1 ;;
         esac
-        unit=k3s-agent
-        if systemctl is-enabled -q k3s 2> /dev/null; then unit=k3s; fi
-        binary=$(command -v k3s)
+        # Installers choose the unit's name and the binary's path, so ask systemd which service starts k3s.
+        set -- $(systemctl show --all '*.service' -p Id,Type,ExecStart,ActiveState,UnitFileState | awk -v RS= '
+          /Type=oneshot/ || (/ActiveState=(inactive|failed)/ && !/UnitFileState=enabled/) { next }
+          {
+            for (i = 1; i <= NF; i++) if ($i ~ /^Id=/) unit = substr($i, 4)
+            if (match($0, "path=[^ ]*/k3s ")) print unit, substr($0, RSTART + 5, RLENGTH - 6)
+            else if (unit ~ /^k3s(-agent)?[.]service$/) print unit, "k3s"  # started by a wrapper
+          }')
+        if [ $# != 2 ]; then echo "expected one systemd service that starts k3s, but found: [$*]" >&2; exit 1; fi
+        unit=$1
+        binary=$(command -v "$2")
         curl -fsSL -O '${releases}/${version}/'"$file" -O '${releases}/${version}/'"sha256sum-$arch.txt"
         grep " $file\$" "sha256sum-$arch.txt" | sha256sum -c -
         install -m 755 "$file" "$binary.new"
