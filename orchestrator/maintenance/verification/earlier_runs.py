@@ -70,7 +70,10 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
     earlier = {check.name: check for step in run.plan.steps_of(HealthGate.Params) for check in step.params.custom}
     for result in results:
         name = result.check.name
-        if name in earlier and (failure := CheckResult(earlier[name], result.problems).failure):
+        if name not in earlier:
+            continue
+        known = tuple(result.fingerprints.get(key, key) for key in earlier[name].known)  # as older releases stored them
+        if failure := CheckResult(replace(earlier[name], known=known), result.problems).failure:
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"
             yield Finding(BROKEN_SINCE_EARLIER_RUN, Severity.ERROR, CLUSTER, text, remedy)

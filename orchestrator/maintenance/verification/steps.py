@@ -73,7 +73,7 @@ class RecordBaseline(RunOnce):
             else:
                 run.note(notes.BASELINE, replace(baseline, unread=why))
             return
-        results = [result for result in first_results(writer, params.checks) if not result.error]
+        results = [result for result in first_results(writer, params.checks, self.clock.wall) if not result.error]
         health = replace(health, checks=check_problems(results))
         probes = self._probe(writer, params, run)
         if params.earlier and params.earlier.health:
