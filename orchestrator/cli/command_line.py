@@ -325,7 +325,7 @@ def retry_command(err: OrchestratorError) -> str:
     """Return the typed command with the flags that the error asks for; "" if it asks for none."""
     flags = err.with_flags
     if flags and process.line and (step := os.environ.get(STEP_PLACE)):
-        from orchestrator.cli.step_options import as_play_flags  # noqa: PLC0415  only in playbooks
+        from orchestrator.cli.step_hints import as_play_flags  # noqa: PLC0415  only in playbooks
 
         command, _ = find_command(process.line.root, process.line.words)
         return f"add to the play command: {as_play_flags(flags, step, command)}"

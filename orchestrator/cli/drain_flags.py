@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from dataclasses import dataclass
 from typing import Annotated, Any
 
@@ -11,6 +10,7 @@ import typer
 
 from orchestrator.accepting import FLAG, accepted_subjects
 from orchestrator.cli.context import split
+from orchestrator.cli.drain_settings import parse_risk
 from orchestrator.cli.options import Accept
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
@@ -21,8 +21,6 @@ from orchestrator.maintenance.eviction.params import AT_RISK, NO_WAIT, DrainPara
 
 #: The heading of these options in the help.
 DRAIN = "Drain"
-#: What `--accept ApplicationsAtRisk=` takes besides workloads, and the value that runs store for each.
-_VERDICTS = {"blocked": "never", "data-loss": "lost", "never": "never", "lost": "lost"}
 Reason = Annotated[
     str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")
 ]
@@ -206,18 +204,7 @@ def accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple
     """Return the workloads and verdicts of `--accept ApplicationsAtRisk` and `--despite`, as runs store them."""
     given = [("--despite ", subject) for subject in split(despite)]
     given += [(f"{FLAG} {AT_RISK}=", subject) for subject in accepted_subjects(accept, AT_RISK)]
-    risks: list[str] = []
-    for flag, subject in given:
-        if not subject:
-            risks += _VERDICTS.values()
-        elif subject in _VERDICTS:
-            risks.append(_VERDICTS[subject])
-        elif re.fullmatch(r"[^/\s]+/[^/\s]+", subject):
-            risks.append(subject)
-        else:
-            remedy = "pass a workload such as shop/db, or blocked or data-loss for all workloads with that impact"
-            raise BadUsage(f'invalid {flag}"{subject}"', remedy=remedy)
-    return tuple(dict.fromkeys(risks))
+    return tuple(dict.fromkeys(risk for flag, subject in given for risk in parse_risk(flag, subject)))
 
 
 def node_conditions() -> bool:

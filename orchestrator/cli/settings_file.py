@@ -17,7 +17,7 @@ import msgspec
 import yaml
 
 from orchestrator import suggest
-from orchestrator.cli.drain_flags import accepted_risks
+from orchestrator.cli.drain_settings import DRAIN_VARIABLES, parse_risk
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
 from orchestrator.decoding import convert
@@ -28,7 +28,7 @@ from orchestrator.maintenance.checks import settings as roll
 from orchestrator.maintenance.checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.eviction.interrupts import parse_workloads
-from orchestrator.maintenance.eviction.params import AT_RISK, MoveFirst, parse_exceptions
+from orchestrator.maintenance.eviction.params import MoveFirst, parse_exceptions
 from orchestrator.maintenance.storage import retention
 from orchestrator.yaml_file import Mistake, load, read_text
 
@@ -82,21 +82,6 @@ class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rena
     services: Services = Services()
 
 
-#: The settings of drains. A setting applies to the options that have its variable, whatever their flags are called.
-DRAIN_VARIABLES = {
-    "force-drain": "ORCHESTRATOR_FORCE_DRAIN",
-    "delete-emptydir-data": "ORCHESTRATOR_DELETE_EMPTYDIR_DATA",
-    "grace-period": "ORCHESTRATOR_GRACE_PERIOD",
-    "drain-timeout": "ORCHESTRATOR_DRAIN_TIMEOUT",
-    "replacement-timeout": "ORCHESTRATOR_REPLACEMENT_TIMEOUT",
-    "interrupt": "ORCHESTRATOR_INTERRUPT",
-    "accept-at-risk": "ORCHESTRATOR_DESPITE",
-    "move-first": "ORCHESTRATOR_MOVE_FIRST",
-    "move-first-of": "ORCHESTRATOR_MOVE_FIRST_OF",
-    "wait-for-jobs": "ORCHESTRATOR_WAIT_FOR_JOBS",
-    "evict-last": "ORCHESTRATOR_EVICT_LAST",
-    "eviction-requests": "ORCHESTRATOR_EVICTION_REQUESTS",
-}
 #: Key in the file -> the equivalent environment variable.
 VARIABLES = {
     "ssh": "ORCHESTRATOR_SSH",
@@ -219,7 +204,7 @@ def _unparsable(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]
     for at, text in enumerate(read.interrupt or ()):
         checks.append((["interrupt", at], partial(parse_workloads, [text])))
     for at, text in enumerate(read.accept_at_risk or ()):
-        checks.append((["accept-at-risk", at], partial(accepted_risks, [f"{AT_RISK}={text}"], None)))
+        checks.append((["accept-at-risk", at], partial(parse_risk, "value ", text)))
     for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
         text = getattr(read, key.replace("-", "_")) or "0"
         checks.append(([key], partial(duration, text, key)))

@@ -6,15 +6,14 @@ They are passed like variables, so they also reach schedules, rehearsals and the
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from orchestrator.cli.command_line import find_command
-from orchestrator.cli.settings_file import DRAIN_VARIABLES
+from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.playbooks.commands import OF_PLAY, option_name
+from orchestrator.maintenance.playbooks.commands import option_name
 from orchestrator.maintenance.playbooks.file import Task, Text
 
 STEP_OPTION = re.compile(r"(drain|step[0-9]+)\.[a-z][a-z0-9-]*")
@@ -53,19 +52,3 @@ def _with_option(task: Task, option: Any, flag: str, texts: list[str]) -> Task:
     spellings = (*option.opts, *option.secondary_opts)
     others = {key: value for key, value in task.flags.items() if option_name(key) not in spellings}
     return replace(task, flags={**others, flag: values[-1:]})
-
-
-def as_play_flags(flags: Sequence[str], step: str, command: Any) -> str:
-    """Return the flags of `play` that pass `flags` to the command of a step, such as `step2`."""
-    variables = {name: option.envvar for option in command.params for name in option.opts}
-    drain_keys = {variable: key for key, variable in DRAIN_VARIABLES.items()}
-    words: list[str] = []
-    for text in re.split(r" (?=--)", " ".join(flags)):
-        flag, *values = re.split(r"[ =]", text, maxsplit=1)
-        if flag in OF_PLAY:
-            words += [flag, *values]
-            continue
-        key = drain_keys.get(variables.get(flag) or "")
-        name = f"drain.{key}" if key else f"{step}.{flag.removeprefix('--')}"
-        words += ["-e", f"{name}={values[0] if values else 'true'}"]
-    return shlex.join(words)

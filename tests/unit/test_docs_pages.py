@@ -8,8 +8,9 @@ import typer
 
 from lab.installation import CHECKOUT
 from lab.versions import KUBERNETES
+from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.cli.main import app
-from orchestrator.cli.settings_file import DRAIN_VARIABLES, settings
+from orchestrator.cli.settings_file import settings
 from orchestrator.commands.doctor import checks as checkup
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.maintenance.storage import retention

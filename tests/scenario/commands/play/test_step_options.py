@@ -7,10 +7,11 @@ import pytest
 
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.drain_flags import DrainFlags
+from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.cli.main import _command
 from orchestrator.cli.playbooks import given_variables, shipped
-from orchestrator.cli.settings_file import DRAIN_VARIABLES
-from orchestrator.cli.step_options import as_play_flags, with_options
+from orchestrator.cli.step_hints import as_play_flags
+from orchestrator.cli.step_options import with_options
 from orchestrator.maintenance.playbooks.commands import words_of
 from orchestrator.maintenance.playbooks.file import parse
 from tests.fakes import wire

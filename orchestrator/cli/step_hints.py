@@ -1,0 +1,27 @@
+"""Turn the flags that a playbook's step lacks into flags of `play`."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+from typing import Any
+
+from orchestrator.cli.drain_settings import DRAIN_VARIABLES
+from orchestrator.maintenance.playbooks.commands import OF_PLAY
+
+
+def as_play_flags(flags: Sequence[str], step: str, command: Any) -> str:
+    """Return the flags of `play` that pass `flags` to the command of a step, such as `step2`."""
+    variables = {name: option.envvar for option in command.params for name in option.opts}
+    drain_keys = {variable: key for key, variable in DRAIN_VARIABLES.items()}
+    words: list[str] = []
+    for text in re.split(r" (?=--)", " ".join(flags)):
+        flag, *values = re.split(r"[ =]", text, maxsplit=1)
+        if flag in OF_PLAY:
+            words += [flag, *values]
+            continue
+        key = drain_keys.get(variables.get(flag) or "")
+        name = f"drain.{key}" if key else f"{step}.{flag.removeprefix('--')}"
+        words += ["-e", f"{name}={values[0] if values else 'true'}"]
+    return shlex.join(words)
