@@ -261,7 +261,7 @@ class Drain(Converge):
             for phase in webhooks_first(pods, handlings):
                 with self.tools.make_workers(step.params.parallel) as workers:
                     NodeDrain(writer, step, run, workers, judged, phase, handlings, self._shared).run()
-        except (GoalNotReached, Refused):  # the other pods have still been evicted
+        except (GoalNotReached, Refused):  # some pods may still have been evicted
             report_outcome(writer, surveyed.facts, pods, run)
             raise
         report_outcome(writer, surveyed.facts, pods, run)

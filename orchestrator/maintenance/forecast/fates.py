@@ -134,6 +134,7 @@ class Fates:
         self._flags = flags
         self._rules = rules
         self._has_autoscaler = has_autoscaler(lookup.facts)
+        self._on_demand: dict[str, bool] = {}  # by the key of the PDB
 
     def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[Fate]:
         """Return the fate of each departure of a workload."""
@@ -188,11 +189,12 @@ class Fates:
             return fate
         return replace(fate, why="; ".join([fate.why, *notes]), leaves_data=bool(paths), routine=False)
 
-    def _why_moved(self, pod: Pod) -> str:
+    def _moved(self, fate: Fate, pod: Pod) -> Fate:
         _, why_labels_stay = self._rules.service_labels(pod)
+        why = f"no downtime: {_MOVES_FIRST}"
         if why_labels_stay:
-            return f"{_MOVES_FIRST}, but a few requests may fail: it has no preStop hook, and {why_labels_stay}"
-        return f"no downtime: {_MOVES_FIRST}"
+            why = f"{_MOVES_FIRST}, but a few requests may fail: it has no preStop hook, and {why_labels_stay}"
+        return replace(fate, why=why, gap_s=0.0, routine=True, drops_requests=bool(why_labels_stay))
 
     def _why_evicted(self, departure: Departure) -> str:
         """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
@@ -236,8 +238,7 @@ class Fates:
                 fate, verdict=Verdict.WAITS, why=f"the drain waits for its responders: {names(pod.responders)}"
             )
         if departure.moved_first:
-            drops_requests = bool(self._rules.service_labels(pod)[1])
-            return replace(fate, why=self._why_moved(pod), gap_s=0.0, routine=True, drops_requests=drops_requests)
+            return self._moved(fate, pod)
         if application(pod).kind == "Job":
             age = ago(self._lookup.facts.now - pod.created)
             gap_s = start_s and start_s + _JOB_BACKOFF_S
@@ -334,8 +335,9 @@ class Fates:
             remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
             return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
         if condition := opening_condition(self._lookup, pod, budget):
-            routine = opens_on_demand(self._lookup, budget)
-            return replace(waits, why=f"{named} blocks until {condition}", routine=routine)
+            if budget.key not in self._on_demand:
+                self._on_demand[budget.key] = opens_on_demand(self._lookup, budget)
+            return replace(waits, why=f"{named} blocks until {condition}", routine=self._on_demand[budget.key])
         if operator := operator_of(self._lookup, pod, budget):
             why = f"{named} never allows the eviction, because {operator} has no other instance that could take over"
             remedy = f"run a second instance, or {_interrupt_hint(pod)}"

@@ -340,7 +340,7 @@ def starts(situation: Situation) -> Iterator[Finding]:
         # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
         cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
         if cri_o and cri_o.line < target.line:
-            wanted = ".".join(map(str, target.line))
+            wanted = minor(target)
             text = f"the container runtime is {runtime}, but CRI-O's minor version should match Kubernetes {wanted}"
             remedy = f"upgrade CRI-O to {wanted} on the node"
             yield Finding("CriO", Severity.WARNING, host.node, text, remedy)
