@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 POD_RANGES = "pod-ranges.json"
 _HEALTHY_S = 180
 _BOOTED_S = 60
-_MOST_ETCD_HOSTS = 7
+_MAX_ETCD_HOSTS = 7
 #: The node image has these for the lab's other images and machines. Neither Debian's base system nor the packages of
 #: Kubernetes install them, so nothing may rely on them on a node.
 _EXTRA_BINARIES = ("/usr/bin/busybox", "/usr/bin/jq", "/usr/bin/rsync", "/usr/bin/socat", "/usr/sbin/haproxy")
@@ -89,8 +89,8 @@ class Request:
             raise LabError(
                 "kind runs etcd on the control plane nodes", remedy="add --from-scratch, or omit --etcd-hosts"
             )
-        if not 0 <= self.own_etcd_hosts <= _MOST_ETCD_HOSTS:
-            raise LabError(f"invalid --etcd-hosts {self.own_etcd_hosts}", remedy=f"give 0 to {_MOST_ETCD_HOSTS}")
+        if not 0 <= self.own_etcd_hosts <= _MAX_ETCD_HOSTS:
+            raise LabError(f"invalid --etcd-hosts {self.own_etcd_hosts}", remedy=f"give 0 to {_MAX_ETCD_HOSTS}")
         if self.scratch and self.image:
             raise LabError("a cluster from scratch has no published image", remedy="leave out --image")
         if self.scratch not in ("", "mixed") and self.packages != "none":

@@ -16,14 +16,14 @@ from orchestrator.spelling import near as near  # noqa: PLC0414  for the readers
 from orchestrator.text import decode_text
 
 #: A larger file is surely the wrong file.
-MOST_BYTES = 1 << 20
-#: Keys, values, lists and mappings. An alias counts like a copy, here and for `MOST_BYTES`.
-MOST_NODES = 50_000
-MOST_LEVELS = 50
+MAX_BYTES = 1 << 20
+#: Keys, values, lists and mappings. An alias counts like a copy, here and for `MAX_BYTES`.
+MAX_NODES = 50_000
+MAX_LEVELS = 50
 #: Values become arguments and environment variables. Source: execve(2): each may have up to 128 KiB.
-MOST_VALUE_BYTES = 120_000
+MAX_VALUE_BYTES = 120_000
 #: Readers stop looking for more mistakes after this many.
-MOST_MISTAKES = 100
+MAX_MISTAKES = 100
 #: Tags such as `!!str`, which nobody writes by accident.
 _STANDARD_TAGS = {f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "seq", "map", "merge")}
 #: Look-alike and invisible spaces, which come with text copied from web pages and chats.
@@ -60,14 +60,14 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
     try:
         with path.open("rb") as file:
             about = os.fstat(file.fileno())
-            content = file.read(MOST_BYTES + 1)
+            content = file.read(MAX_BYTES + 1)
     except OSError as err:
         raise BadUsage(f"cannot read {path}: {err.strerror or err}", remedy=remedy) from err
     if about.st_mode & stat.S_IWOTH:
         # Anyone who can write to it decides what is done to a cluster, and where its secrets are sent.
         raise BadUsage(f"{path} is world-writable", remedy=f"check its contents, then run: chmod o-w {path}")
-    if len(content) > MOST_BYTES:
-        raise BadUsage(f"{path} is larger than {MOST_BYTES} bytes", remedy=f"pass a {kind}")
+    if len(content) > MAX_BYTES:
+        raise BadUsage(f"{path} is larger than {MAX_BYTES} bytes", remedy=f"pass a {kind}")
     try:
         return "".join(_clean_lines(decode_text(content)))
     except UnicodeDecodeError as err:
@@ -117,10 +117,10 @@ class _LimitedLoader(yaml.SafeLoader):
             self.mistakes.append((event.start_mark.line, "YAML reads a leading `!` as a tag: put the value in quotes"))
             event.tag = None
         size = len(event.value.encode(errors="replace")) if isinstance(event, yaml.ScalarEvent) else 0
-        if size > MOST_VALUE_BYTES:
-            self._refuse(event, f"this value is longer than {MOST_VALUE_BYTES} bytes")
-        if self._levels >= MOST_LEVELS:
-            self._refuse(event, f"it is nested too deeply: the limit is {MOST_LEVELS} levels")
+        if size > MAX_VALUE_BYTES:
+            self._refuse(event, f"this value is longer than {MAX_VALUE_BYTES} bytes")
+        if self._levels >= MAX_LEVELS:
+            self._refuse(event, f"it is nested too deeply: the limit is {MAX_LEVELS} levels")
         nodes_before, bytes_before = self._nodes, self._bytes
         self._count(event, 1, size)
         self._levels += 1
@@ -133,10 +133,10 @@ class _LimitedLoader(yaml.SafeLoader):
     def _count(self, event: yaml.Event, nodes: int, size: int) -> None:
         self._nodes += nodes
         self._bytes += size
-        if self._nodes > MOST_NODES:
-            self._refuse(event, f"the file has more than {MOST_NODES} keys and values, counting each alias as a copy")
-        if self._bytes > MOST_BYTES:
-            self._refuse(event, f"the file has more than {MOST_BYTES} bytes, counting each alias as a copy")
+        if self._nodes > MAX_NODES:
+            self._refuse(event, f"the file has more than {MAX_NODES} keys and values, counting each alias as a copy")
+        if self._bytes > MAX_BYTES:
+            self._refuse(event, f"the file has more than {MAX_BYTES} bytes, counting each alias as a copy")
 
     def _refuse(self, event: Any, why: str) -> NoReturn:
         raise _LimitExceeded(problem=why, problem_mark=event.start_mark)

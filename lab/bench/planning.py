@@ -12,13 +12,13 @@ from lab.bench import large_cluster
 from lab.bench.report import table
 from orchestrator.commands.forecast.saved import ClusterFiles
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.eviction.waves import parse_size, waves
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain_rules.waves import parse_size, waves
 from orchestrator.maintenance.forecast.drains import forecast
 from orchestrator.maintenance.forecast.plan import stages_of
 from orchestrator.maintenance.forecast.survey import read_facts
-from orchestrator.maintenance.system import plan as reboots
-from orchestrator.maintenance.system.options import SystemOptions
+from orchestrator.maintenance.host_updates import plan as reboots
+from orchestrator.maintenance.host_updates.options import SystemOptions
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -16,8 +16,8 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.eviction.interrupts import parse_workloads
-from orchestrator.maintenance.eviction.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
+from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
+from orchestrator.maintenance.drain_rules.params import AT_RISK, NO_WAIT, DrainParams, MoveFirst, parse_exceptions
 
 #: The heading of these options in the help.
 DRAIN = "Drain"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from orchestrator.maintenance.checks.preflight import NOT_PASSING
+from orchestrator.maintenance.custom_checks.preflight import NOT_PASSING
 from orchestrator.maintenance.findings import Finding, findings_text
 from orchestrator.operations import App
 

@@ -19,7 +19,7 @@ from orchestrator.text import without_passwords
 
 #: The variable with the summary's path. Nothing is reported without it.
 SUMMARY = "GITHUB_STEP_SUMMARY"
-MOST_BYTES = 1 << 20
+MAX_BYTES = 1 << 20
 
 
 def report_exit(run: str, exit_code: int, error: str) -> None:
@@ -49,7 +49,7 @@ def add_summary(report: bytes) -> bool:
     """Add a report to the summary. Return False, and add nothing, if the summary would be too large."""
     try:
         with Path(os.environ[SUMMARY]).open("ab") as file:
-            fits = file.tell() + len(report) + 1 <= MOST_BYTES
+            fits = file.tell() + len(report) + 1 <= MAX_BYTES
             file.write(report + b"\n" if fits else b"")
     except OSError as err:
         warn(f"warning: cannot write {SUMMARY}: {err.strerror}")

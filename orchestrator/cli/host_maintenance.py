@@ -22,20 +22,20 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, HostError
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import finding_list, refuse_unaccepted
 from orchestrator.maintenance.forecast.command import precheck
-from orchestrator.maintenance.machines.add.command import check_accepted
+from orchestrator.maintenance.host_updates import command as maintenance
+from orchestrator.maintenance.host_updates import output as report
+from orchestrator.maintenance.host_updates.host_command import KIND, VERSION_SKEW, HostCommand
+from orchestrator.maintenance.host_updates.options import HostOptions, SystemOptions
+from orchestrator.maintenance.host_updates.readiness import ACCEPTABLE
+from orchestrator.maintenance.host_updates.reboot_steps import Reboot
+from orchestrator.maintenance.node_membership.add.command import check_accepted
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import durations, estimated_duration
-from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.plan import drains_only
-from orchestrator.maintenance.system import command as maintenance
-from orchestrator.maintenance.system import output as report
-from orchestrator.maintenance.system.host_command import KIND, VERSION_SKEW, HostCommand
-from orchestrator.maintenance.system.options import HostOptions, SystemOptions
-from orchestrator.maintenance.system.readiness import ACCEPTABLE
-from orchestrator.maintenance.system.reboot_steps import Reboot
+from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
 from orchestrator.operations import App, RunOutcome
 from orchestrator.text import names

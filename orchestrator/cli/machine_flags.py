@@ -11,7 +11,7 @@ import typer
 from orchestrator.cluster.user_commands import command_argv, used_variables
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.rolling.machines import COMMAND_S, Machines, parse_hosts
+from orchestrator.maintenance.rolling.provisioning import COMMAND_S, Machines, parse_hosts
 from orchestrator.text import decode_text
 
 #: The heading of the options that decide how workers are handled.

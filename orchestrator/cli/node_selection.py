@@ -16,7 +16,7 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.operations import App
 from orchestrator.text import names
 
-_MOST_LISTED = 20
+_MAX_LISTED = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +70,7 @@ def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
     for name in _without_kind(nodes):
         if name not in known:
             close = difflib.get_close_matches(name, known)
-            listed = f"the nodes are {names(known, _MOST_LISTED)}" if known else "the cluster has no nodes"
+            listed = f"the nodes are {names(known, _MAX_LISTED)}" if known else "the cluster has no nodes"
             hint = f"did you mean {' or '.join(close)}?" if close else listed
             raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=hint)
     return _without_kind(nodes)

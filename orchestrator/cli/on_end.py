@@ -26,7 +26,7 @@ from orchestrator.text import without_passwords
 
 LIMIT_S = 30.0
 #: An error can list hundreds of pods, and Linux limits the size of the environment.
-_MOST_CHARACTERS = 4000
+_MAX_CHARACTERS = 4000
 #: Exit code -> outcome; all others are `failed`. 141 only means that stdout was closed.
 _OUTCOMES = {0: "ok", 141: "ok", Paused.exit_code: "paused", Interrupted.exit_code: "stopped"}
 
@@ -83,7 +83,7 @@ def notify(settings: Mapping[str, Any], told: Notification) -> bool:
     script = os.environ.get(ON_END, settings.get(ON_END, ""))
     if not script:
         return False
-    line = without_passwords(" ".join(told.error.replace("\0", " ").split()))[:_MOST_CHARACTERS]
+    line = without_passwords(" ".join(told.error.replace("\0", " ").split()))[:_MAX_CHARACTERS]
     outcome = _OUTCOMES.get(told.exit_code, "failed")
     variables = {
         **run_variables(told.variables, outcome, run=told.run, error=line, reads_report=bool(told.run)),

@@ -31,7 +31,7 @@ from orchestrator.text import elapsed, names
 #: Results that read well after "would be", such as `drained`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
-_MOST_STEPS = 12
+_MAX_STEPS = 12
 _DRAIN, _RESTORE_SCHEDULING = "node.drain", "node.restore_scheduling"
 
 
@@ -165,7 +165,7 @@ def _hides_plan(app: App) -> bool:
 def _show_steps(app: App, previews: tuple[Preview, ...], *, summarized: bool = False) -> None:
     """List the steps in a dry run, with -v, and for a short plan on several nodes that has no summary."""
     several_nodes = len({p.step.node for p in previews}) > 1
-    wanted = app.settings.verbose or (several_nodes and not summarized and len(previews) <= _MOST_STEPS)
+    wanted = app.settings.verbose or (several_nodes and not summarized and len(previews) <= _MAX_STEPS)
     if app.settings.dry_run is not DryRun.NONE or (wanted and not _hides_plan(app)):
         write_stderr(plans.text(previews))
 

@@ -13,9 +13,9 @@ import yaml
 from orchestrator.cli import settings_file
 from orchestrator.cli.declare import settings_path
 from orchestrator.cli.settings_file import VARIABLES
-from orchestrator.maintenance.checks.settings import CHECKS, RollSettings
+from orchestrator.maintenance.backup_store.keys import check_recipients
+from orchestrator.maintenance.custom_checks.settings import CHECKS, RollSettings
 from orchestrator.maintenance.in_cluster.pod import BACKUPS, FILES, SETTINGS_FILE, PodSettings
-from orchestrator.maintenance.storage.keys import check_recipients
 from orchestrator.text import without_passwords
 from orchestrator.yaml_file import compose, read_text
 

@@ -12,7 +12,7 @@ import msgspec
 from orchestrator.cli import command_line
 from orchestrator.decoding import decoder
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.checks.settings import CHECKS, FROM_PLAYBOOK, RollSettings, defaults
+from orchestrator.maintenance.custom_checks.settings import CHECKS, FROM_PLAYBOOK, RollSettings, defaults
 
 
 def roll_settings() -> RollSettings:

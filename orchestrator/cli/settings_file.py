@@ -24,13 +24,13 @@ from orchestrator.decoding import convert
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.checks import settings as roll
-from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.backup_store import retention
+from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.eviction.interrupts import parse_workloads
-from orchestrator.maintenance.eviction.params import MoveFirst, parse_exceptions
-from orchestrator.maintenance.storage import retention
-from orchestrator.yaml_file import MOST_MISTAKES, Mistake, load, read_text
+from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
+from orchestrator.maintenance.drain_rules.params import MoveFirst, parse_exceptions
+from orchestrator.yaml_file import MAX_MISTAKES, Mistake, load, read_text
 
 _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")
 _WHERE = re.compile(r"(?P<what>.*?)(?: - at `\$(?P<path>[^`]*)`)?$", re.DOTALL)
@@ -155,7 +155,7 @@ def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mist
         except msgspec.ValidationError as err:
             what, steps = _explain(str(err))
             wrong.append((_line(root, steps), what))
-            if len(wrong) >= MOST_MISTAKES or not _leave_out(data, steps):
+            if len(wrong) >= MAX_MISTAKES or not _leave_out(data, steps):
                 return SettingsFile(), wrong
 
 

@@ -10,7 +10,7 @@ import typer
 from orchestrator.cli.hook_flags import HookFlags
 from orchestrator.cli.machine_flags import Files, Strategy
 from orchestrator.cli.options import NODES, Accept
-from orchestrator.maintenance.system.options import RebootPolicy
+from orchestrator.maintenance.host_updates.options import RebootPolicy
 
 VERSION, STRATEGY, OS, ADVANCED = "Version", "Strategy", "Operating system", "Advanced"
 

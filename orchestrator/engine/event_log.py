@@ -18,7 +18,7 @@ from orchestrator.engine.json_lines import JsonLines
 FILE = "events.jsonl"
 #: Later events are left out. Events of `runs.recorder` may use as much again: without them, workloads would
 #: never seem to recover.
-MOST_BYTES = 2 << 20
+MAX_BYTES = 2 << 20
 #: What a step waits for is saved when it changes, and otherwise after this time.
 REPEAT_S = 60.0
 _NUMBER = re.compile(r"\d+")
@@ -31,8 +31,8 @@ class EventLog:
     """
 
     def __init__(self, directory: Path, sink: Sink, clock: Clock) -> None:
-        self._lines = JsonLines(_BoundedFile(directory / FILE, MOST_BYTES), clock.wall)
-        self._availability_lines = JsonLines(_BoundedFile(directory / FILE, 2 * MOST_BYTES), clock.wall)
+        self._lines = JsonLines(_BoundedFile(directory / FILE, MAX_BYTES), clock.wall)
+        self._availability_lines = JsonLines(_BoundedFile(directory / FILE, 2 * MAX_BYTES), clock.wall)
         self._sink = sink
         self._clock = clock
         self._mutex = threading.Lock()

@@ -48,7 +48,7 @@ HOST_CONNECT = Policy("host-connect", 0.5, 2, 2, 30)
 HOST_DOWN = Policy("host-away", 0.5, 2, 5, math.inf)
 
 #: Pauses are random between this fraction and their full length, so that clients do not retry in lockstep.
-LEAST_PART = 0.5
+MIN_PART = 0.5
 #: A pause that the server asked for is never shortened, and extended by up to this fraction.
 RETRY_AFTER_EXCESS = 0.1
 
@@ -114,4 +114,4 @@ def _pause_s(policy: Policy, state: tenacity.RetryCallState) -> float:
     if asked is not None:
         return asked + random.uniform(0, RETRY_AFTER_EXCESS) * asked  # noqa: S311  no security here
     grown = tenacity.wait_exponential(policy.first_s, policy.most_s, policy.factor)
-    return random.uniform(LEAST_PART, 1) * grown(state)  # noqa: S311
+    return random.uniform(MIN_PART, 1) * grown(state)  # noqa: S311

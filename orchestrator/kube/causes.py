@@ -12,7 +12,7 @@ from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.selectors import Selector
 
 #: How many pods or controllers are inspected. Pods of one workload usually share the same cause.
-MOST = 3
+MAX_CAUSES = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +35,12 @@ def find_causes(reader: KubeReader, unready: Iterable[Pod], waiting: Iterable[Po
     """
     found: dict[str, Cause] = {}
     starting = [pod for pod in unready if pod.deleting_since is None]
-    for pod in starting[:MOST]:
+    for pod in starting[:MAX_CAUSES]:
         if says := pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid):
             found.setdefault(says, Cause(pod.name, says))
     if not starting:
         owners = {(pod.namespace, pod.controller) for pod in waiting if pod.controller}
-        for namespace, owner in islice(sorted(owners, key=lambda each: each[1].name), MOST):
+        for namespace, owner in islice(sorted(owners, key=lambda each: each[1].name), MAX_CAUSES):
             if says := newest_warning(reader, namespace, owner.uid):
                 found.setdefault(says, Cause(f"{owner.kind} {owner.name}", says))
     return tuple(found.values())
@@ -63,7 +63,7 @@ def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None
 
 def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
     """Return the newest event about each of the first pods, if the event is a warning."""
-    said = ((pod, newest_warning(reader, pod.namespace, pod.uid)) for pod in islice(pods, MOST))
+    said = ((pod, newest_warning(reader, pod.namespace, pod.uid)) for pod in islice(pods, MAX_CAUSES))
     return tuple(Cause(pod.name, says) for pod, says in said if says)
 
 

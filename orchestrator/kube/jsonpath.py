@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 #: Longer expressions are surely mistakes.
-MOST_CHARACTERS = 1000
+MAX_CHARACTERS = 1000
 
 _Selector = Callable[[Any], Iterable[Any]]
 
@@ -71,8 +71,8 @@ class JsonPath:
 def parse(text: str) -> JsonPath:
     """Parse an expression such as `{.status.phase}`. Braces and the first dot are optional. Raise ValueError."""
     # Source: kubectl, `RelaxedJSONPathExpression`.
-    if len(text) > MOST_CHARACTERS:
-        raise ValueError(f"a JSONPath may have at most {MOST_CHARACTERS} characters")
+    if len(text) > MAX_CHARACTERS:
+        raise ValueError(f"a JSONPath may have at most {MAX_CHARACTERS} characters")
     inner = text[1:-1] if text.startswith("{") and text.endswith("}") else text
     path = "." + inner.strip().removeprefix("$").removeprefix(".")
     return _path(path)

@@ -19,7 +19,7 @@ _PLAIN = re.compile(
 _SPECIAL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff\ufeff\ufffe\uffff]")
 _LINE_WITH_TEXT = re.compile(r"\n(?=[^\n])")
 #: A longer key needs a question mark. Source: YAML 1.1, 9.3.1: 1024 characters.
-_MOST_KEY = 1000
+_MAX_KEY = 1000
 
 
 def as_yaml(manifest: Mapping[str, Any]) -> str:
@@ -65,7 +65,7 @@ def _write(out: list[str], value: Any, margin: str, *, item: bool = False) -> No
 
 def _write_map(out: list[str], entries: Mapping[str, Any], start: str, margin: str) -> None:
     for key, value in entries.items():
-        out.append(f"{start}{_key(key)}:" if len(key) < _MOST_KEY // 8 else f"{start}? {_quoted(key)}{margin}:")
+        out.append(f"{start}{_key(key)}:" if len(key) < _MAX_KEY // 8 else f"{start}? {_quoted(key)}{margin}:")
         _write(out, value, margin)
         start = margin
 

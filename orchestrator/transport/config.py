@@ -31,7 +31,7 @@ from orchestrator.transport.settings import (
 
 CONNECT_S = 10.0
 #: The maximum depth of nested ProxyJump settings.
-MOST_HOPS = 8
+MAX_HOPS = 8
 _USER = re.compile(r"[A-Za-z0-9_.@\\$+-]+")
 
 
@@ -91,9 +91,9 @@ class SshConfig:
         return self._route(alias.strip("[]"), (address, *others) if address else (), user, port, 0)
 
     def _route(self, alias: str, addresses: Sequence[str], user: str, port: int, depth: int) -> Route:
-        if depth >= MOST_HOPS:
+        if depth >= MAX_HOPS:
             raise BadUsage(
-                f"{alias}: ProxyJump is nested more than {MOST_HOPS} times, or forms a loop",
+                f"{alias}: ProxyJump is nested more than {MAX_HOPS} times, or forms a loop",
                 remedy="fix ProxyJump in ~/.ssh/config",
             )
         settings = self._settings(alias, next(iter(addresses), ""), user, port)

@@ -15,7 +15,7 @@ from orchestrator.kube.model import WebAnswer
 
 REMEDY = "check that this machine can reach the server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc are used"
 #: The limits of `read`.
-MOST_BYTES, TIMEOUT_S = 64 << 20, 15.0
+MAX_BYTES, TIMEOUT_S = 64 << 20, 15.0
 
 
 def read(url: str, now: float) -> WebAnswer:
@@ -27,11 +27,11 @@ def read(url: str, now: float) -> WebAnswer:
             )
             if answer.status != 200:
                 raise Refused(f"{url}: {answer.status} {answer.reason}", remedy=REMEDY)
-            body = answer.read(MOST_BYTES + 1)
+            body = answer.read(MAX_BYTES + 1)
     except urllib3.exceptions.HTTPError as err:
         raise Refused(f"cannot reach {url}: {err.__cause__ or err}", remedy=REMEDY) from err
-    if len(body) > MOST_BYTES:
-        raise Refused(f"the response of {url} is larger than {MOST_BYTES >> 20} MiB", remedy="check the URL")
+    if len(body) > MAX_BYTES:
+        raise Refused(f"the response of {url} is larger than {MAX_BYTES >> 20} MiB", remedy="check the URL")
     return WebAnswer(body, server_time(answer.headers, now))
 
 

@@ -16,7 +16,7 @@ from orchestrator.maintenance.backups.decryption.key_test import KeyTestResult, 
 from orchestrator.maintenance.backups.decryption.samples import find_wrong_secrets
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.api.test_served_real import SECRETS, Encrypting, definition, saved, served
 from tests.fakes import scripts
 from tests.fakes.encryption import NEW, OLD, configuration, provider

@@ -209,11 +209,11 @@ def compare(forecasts, landed):
     counts, wrong = Counter(), []
     for forecast in forecasts:
         for each in forecast.applications:
-            verdict, lands = each.fate.verdict, each.name in landed
-            should = verdict is not Verdict.NEVER and not any(fate.pending for fate in each.fates)
+            verdict, lands = each.impact.verdict, each.name in landed
+            should = verdict is not Verdict.NEVER and not any(impact.pending for impact in each.impacts)
             counts[verdict.value, lands] += 1
             if verdict is not Verdict.UNKNOWN and lands != should:
-                wrong.append(f"{each.name}: {verdict}: {each.fate.why}; landed: {lands}")
+                wrong.append(f"{each.name}: {verdict}: {each.impact.why}; landed: {lands}")
         if forecast.refused and all(each.name in landed for each in forecast.applications):
             wrong.append(f"{forecast.nodes}: refused, and all landed")
     for (verdict, lands), number in sorted(counts.items()):

@@ -13,7 +13,7 @@ from lab import gobuild, kms, programs, versions
 from lab.api import tier
 from lab.api.client import Client
 from lab.processes import run
-from orchestrator.maintenance.manifests.read_export import read_export
+from orchestrator.maintenance.exports.read_export import read_export
 from tests.api.command import Command
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]

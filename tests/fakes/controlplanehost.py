@@ -43,7 +43,7 @@ status: {{}}
 """
 DATA = "/var/lib/etcd"
 #: More calls than any script makes.
-MOST = 60
+MAX_CALLS = 60
 #: Starts the static pods that have a manifest, and stops the others. It acts before each command, and while a script
 #: sleeps. While it is stopped, processes keep running. A test can keep a pod from starting with the program `/starts`.
 _KUBELET = f"""#!/bin/sh
@@ -136,7 +136,7 @@ class ControlPlaneHost(ShellHost):
         """Yield all or some call numbers to kill at. The host is reset to its current state before each."""
         saved = self._directory.with_name(f"{self._directory.name}-saved")
         shutil.copytree(self._directory, saved, symlinks=True)
-        for call in range(1, MOST, 1 if WHOLE else 4):
+        for call in range(1, MAX_CALLS, 1 if WHOLE else 4):
             shutil.rmtree(self._directory)
             shutil.copytree(saved, self._directory, symlinks=True)
             yield call

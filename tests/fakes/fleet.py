@@ -17,7 +17,7 @@ from orchestrator.commands.play.rollout.health import build_sample
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.commands.play.rollout.ports import RolloutPorts
 from orchestrator.errors import OrchestratorError
-from orchestrator.maintenance.checks.model import CheckResult, HealthCheck
+from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.holds.model import Hold, HoldState, with_hold
 from orchestrator.maintenance.verification.facts import ClusterHealth, WorkloadHealth
 from tests.fakes.records import FakeRecords

@@ -10,10 +10,10 @@ from tests.fakes.world import FLAGS
 DEFAULTS = msgspec.structs.replace(FLAGS, move_first="auto", replacement_timeout_s=300.0)
 
 
-def assert_fate(found, verdict, *terms):
+def assert_impact(found, verdict, *terms):
     """Check a workload's verdict, and that the reason contains these objects, numbers or standard terms."""
-    assert found.fate.verdict is verdict, found.fate
-    assert all(term in found.fate.why for term in terms), found.fate.why
+    assert found.impact.verdict is verdict, found.impact
+    assert all(term in found.impact.why for term in terms), found.impact.why
 
 
 def by_name(forecast):

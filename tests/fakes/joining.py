@@ -15,8 +15,8 @@ from orchestrator.kube.model import Answer, Node, NodeAddress, PodList
 from orchestrator.maintenance.api_address.facts import ADDRESS
 from orchestrator.maintenance.edits.queries import READ_FILES, RENDER
 from orchestrator.maintenance.etcd.queries import ETCD
-from orchestrator.maintenance.machines.add import steps
-from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
+from orchestrator.maintenance.node_membership.add import steps
+from orchestrator.maintenance.node_membership.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
 from orchestrator.maintenance.packages.sources import DNF
 from orchestrator.maintenance.site.facts import PATHS
 from tests.fakes.apt_scripts import OFFERS

@@ -14,11 +14,11 @@ from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
+from orchestrator.maintenance.host_updates.command_steps import SHUTDOWN, WORKING_DIRECTORY
+from orchestrator.maintenance.host_updates.facts import INSTALLED, UPDATES
+from orchestrator.maintenance.host_updates.readiness import ACTIVITY, READINESS
+from orchestrator.maintenance.host_updates.reboot_steps import BOOT
 from orchestrator.maintenance.packages.hold_steps import HOLDS
-from orchestrator.maintenance.system.command_steps import SHUTDOWN, WORKING_DIRECTORY
-from orchestrator.maintenance.system.facts import INSTALLED, UPDATES
-from orchestrator.maintenance.system.readiness import ACTIVITY, READINESS
-from orchestrator.maintenance.system.reboot_steps import BOOT
 from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.encryption import encryption_answers

@@ -13,7 +13,7 @@ from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.maintenance.components.static_pod_steps import RESTORE, StartStaticPods, StopStaticPods
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes import scripts
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart, ScriptFailed

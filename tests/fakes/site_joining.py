@@ -4,9 +4,9 @@ import hashlib
 import json
 import posixpath
 
-from orchestrator.maintenance.machines.add import steps as add
-from orchestrator.maintenance.machines.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
-from orchestrator.maintenance.machines.remove import steps as remove
+from orchestrator.maintenance.node_membership.add import steps as add
+from orchestrator.maintenance.node_membership.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
+from orchestrator.maintenance.node_membership.remove import steps as remove
 from orchestrator.maintenance.site.facts import PATHS, is_below
 from tests.fakes import scripts
 from tests.fakes.joining import BARE, kubeconfig_of
@@ -49,7 +49,7 @@ class JoiningOnHost(HostPart):
             add.OPEN: self.create_token,
             add.CLOSE: self.delete_token,
             add.UNDO: self.uninstall,
-            scripts.whole("maintenance/machines/add/run_kubectl.sh"): self.label,
+            scripts.whole("maintenance/node_membership/add/run_kubectl.sh"): self.label,
             remove.STOP_API_SERVER: self.stop_api_server,
             remove.DELETE_FILES: self.delete_files,
             remove.START_KUBELET: self.start_kubelet,

@@ -20,12 +20,12 @@ from orchestrator.maintenance.backups.drill.temporary_server import _MAKE_DIRECT
 from orchestrator.maintenance.backups.recovery_set import PKI
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
+from orchestrator.maintenance.host_updates.command_steps import RUN_USER_COMMAND
+from orchestrator.maintenance.host_updates.package_steps import FETCH, FETCH_AND_INSTALL
+from orchestrator.maintenance.host_updates.package_steps import INSTALL as INSTALL_UPDATES
+from orchestrator.maintenance.host_updates.reboot_steps import REBOOT_COMMAND
 from orchestrator.maintenance.rolling.steps import CLEAR
-from orchestrator.maintenance.snapshots.snapshot import examine
-from orchestrator.maintenance.system.command_steps import RUN_USER_COMMAND
-from orchestrator.maintenance.system.package_steps import FETCH, FETCH_AND_INSTALL
-from orchestrator.maintenance.system.package_steps import INSTALL as INSTALL_UPDATES
-from orchestrator.maintenance.system.reboot_steps import REBOOT_COMMAND
+from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem

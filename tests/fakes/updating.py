@@ -6,8 +6,8 @@ from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import Completed
-from orchestrator.maintenance.system.facts import select
-from orchestrator.maintenance.system.package_steps import read_updates
+from orchestrator.maintenance.host_updates.facts import select
+from orchestrator.maintenance.host_updates.package_steps import read_updates
 from tests.fakes.steps import step, stored
 
 

@@ -8,7 +8,7 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.drain import plan as planners
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.undo import undo as plan_undo
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.crash import Life

@@ -5,9 +5,14 @@ import pytest
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BadUsage, CommandFailed, Refused
+from orchestrator.maintenance.host_updates.facts import UPDATES, ask_for, parse_updates, select
+from orchestrator.maintenance.host_updates.package_steps import (
+    STILL_INSTALLING,
+    FetchUpdates,
+    InstallUpdates,
+    UpdateMachine,
+)
 from orchestrator.maintenance.packages.hold_steps import HoldPackages
-from orchestrator.maintenance.system.facts import UPDATES, ask_for, parse_updates, select
-from orchestrator.maintenance.system.package_steps import STILL_INSTALLING, FetchUpdates, InstallUpdates, UpdateMachine
 from tests.fakes.apthost import AptHost, package, publish
 from tests.fakes.updating import Node, apply, chosen
 

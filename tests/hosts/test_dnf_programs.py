@@ -13,7 +13,7 @@ from orchestrator.cluster.facts.kubeadm import parse_preflight
 from orchestrator.cluster.facts.packages import KUBERNETES, parse_available
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import CommandFailed
-from orchestrator.maintenance.machines.add.steps import PREPARE, SETTINGS, UNDO
+from orchestrator.maintenance.node_membership.add.steps import PREPARE, SETTINGS, UNDO
 from orchestrator.maintenance.packages.sources import DNF
 from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository, host_facts
 from tests.fakes.dnfhost import DnfHost

@@ -3,9 +3,9 @@
 import pytest
 
 from orchestrator.cli.playbooks import shipped
+from orchestrator.maintenance.host_updates.facts import select
+from orchestrator.maintenance.host_updates.package_steps import read_updates
 from orchestrator.maintenance.playbooks.file import parse
-from orchestrator.maintenance.system.facts import select
-from orchestrator.maintenance.system.package_steps import read_updates
 from tests.fakes.dnfhost import DnfHost
 from tests.fakes.updating import Node
 

@@ -11,7 +11,7 @@ from lab.upgrades import application
 from lab.upgrades.askers import ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from orchestrator.engine import journal
-from orchestrator.maintenance.snapshots.snapshot import is_intact
+from orchestrator.maintenance.snapshot_format.snapshot import is_intact
 from tests.lab.real import since
 from tests.lab.upgrading import (
     APPLY,

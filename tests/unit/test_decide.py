@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon
 from tests.fakes.steps import decision_of, step
 
 CORDON, UNCORDON, RESTORE = Cordon(), Uncordon(), RestoreScheduling()

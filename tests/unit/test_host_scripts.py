@@ -19,9 +19,9 @@ MAY_NAME_DEFAULTS = (
     "cluster/facts/describe_layout.sh",
     "cluster/facts/ca_certificates.sh",
     "commands/certificates/describe_host.sh",
-    "maintenance/machines/remove/list_left.sh",
+    "maintenance/node_membership/remove/list_left.sh",
     "maintenance/probe/pause_image.sh",  # the path on k3s ends with the default one
-    "maintenance/machines/add/",
+    "maintenance/node_membership/add/",
     "commands/etcd/rebuild/",
     "maintenance/components/occupied.sh",
 )

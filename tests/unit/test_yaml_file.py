@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.yaml_file import MOST_LEVELS, MOST_VALUE_BYTES, load
+from orchestrator.yaml_file import MAX_LEVELS, MAX_VALUE_BYTES, load
 
 
 def doubling(first, form):
@@ -20,8 +20,8 @@ REFUSED = {
     "repeated text": (doubling("x" * 100_000, "[*a%d, *a%d]"), 4, "bytes"),
     "list as a key": ("a: &a [x]\n*a : b", 2, "single value"),
     "cycle": ("a: b\nc: &c [*c]", 2, "itself"),
-    "deep": ("a: b\nc: " + "[" * MOST_LEVELS + "]" * MOST_LEVELS, 2, "too deeply"),
-    "long value": ("a: " + "x" * (MOST_VALUE_BYTES + 1), 1, "longer than"),
+    "deep": ("a: b\nc: " + "[" * MAX_LEVELS + "]" * MAX_LEVELS, 2, "too deeply"),
+    "long value": ("a: " + "x" * (MAX_VALUE_BYTES + 1), 1, "longer than"),
 }
 
 

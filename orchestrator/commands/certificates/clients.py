@@ -17,7 +17,7 @@ from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import application
 from orchestrator.maintenance.forecast.replacements import RiskKind
 from orchestrator.maintenance.forecast.survey import survey_replacements
 from orchestrator.text import names

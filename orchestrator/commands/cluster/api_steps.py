@@ -21,7 +21,7 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
-from orchestrator.kube.causes import MOST, find_causes, why_short
+from orchestrator.kube.causes import MAX_CAUSES, find_causes, why_short
 from orchestrator.kube.evictions import pod_path
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
@@ -272,7 +272,7 @@ def read_application_states(reader: ClusterReader, params: AwaitApplications.Par
 def _first_cause(reader: ClusterReader, short: Sequence[ApplicationState]) -> str:
     """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
     lacking = [each for each in short if each.lacks_pods]
-    for each in lacking[:MOST]:
+    for each in lacking[:MAX_CAUSES]:
         if each.workload and (says := why_short(reader, each.workload)):
             return f"{each.application.name}: {shorten(says, CAUSE)}"
     causes = find_causes(reader, [pod for each in short for pod in each.unready], ())

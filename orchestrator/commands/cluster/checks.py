@@ -18,7 +18,7 @@ from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.members import NOSPACE
 from orchestrator.maintenance.etcd.quorum import ask_members
-from orchestrator.maintenance.system.containers import find_unbootable
+from orchestrator.maintenance.host_updates.containers import find_unbootable
 from orchestrator.text import names
 from orchestrator.transport.locate import MINIKUBE
 

@@ -32,7 +32,7 @@ from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.etcd.members import quorum
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.forecast.survey import survey_replacements
-from orchestrator.maintenance.system.readiness import READINESS, host_findings
+from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import ago, day
 from orchestrator.text import names

@@ -13,9 +13,9 @@ from orchestrator.cli import settings_file
 from orchestrator.cli.declare import command, settings_path
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.maintenance.checks import settings as roll
-from orchestrator.maintenance.checks.model import check_names
-from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks.model import check_names
+from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.output.text import columns, count
 from orchestrator.text import elapsed, without_passwords
 

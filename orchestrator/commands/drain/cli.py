@@ -42,9 +42,9 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.eviction.interrupts import parse_workloads
-from orchestrator.maintenance.eviction.params import AT_RISK, DrainParams, MoveFirst
-from orchestrator.maintenance.eviction.waves import parse_size, waves
+from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
+from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams, MoveFirst
+from orchestrator.maintenance.drain_rules.waves import parse_size, waves
 from orchestrator.operations import App
 
 _ADVANCED = "Advanced"

@@ -34,9 +34,9 @@ from orchestrator.commands.forecast import next_command
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.eviction.params import AT_RISK, MoveFirst
-from orchestrator.maintenance.eviction.placement import obstacles
-from orchestrator.maintenance.eviction.waves import WaveSize, parse_size, waves
+from orchestrator.maintenance.drain_rules.params import AT_RISK, MoveFirst
+from orchestrator.maintenance.drain_rules.placement import obstacles
+from orchestrator.maintenance.drain_rules.waves import WaveSize, parse_size, waves
 from orchestrator.maintenance.forecast import node_loss, output, plan
 from orchestrator.maintenance.forecast.survey import FactSource, read_facts, read_nodes, survey
 from orchestrator.output.text import room

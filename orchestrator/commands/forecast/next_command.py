@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from orchestrator import suggest
 from orchestrator.cli.command_line import CONNECTION, DISPLAY, options_of, typed_arguments
-from orchestrator.maintenance.eviction.waves import WaveSize
+from orchestrator.maintenance.drain_rules.waves import WaveSize
 from orchestrator.maintenance.forecast.facts import NodeForecast
 from orchestrator.output.text import count, wrapped
 

@@ -22,9 +22,9 @@ from orchestrator.commands.forecast.saved_objects import (
 from orchestrator.commands.forecast.saved_values import TEXT_FIELDS, normalize
 from orchestrator.errors import BadUsage
 from orchestrator.kube.workloads import LISTED
-from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT
-from orchestrator.maintenance.manifests.read_content import as_text, read_stream
-from orchestrator.maintenance.manifests.read_export import (
+from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT
+from orchestrator.maintenance.exports.read_content import as_text, read_stream
+from orchestrator.maintenance.exports.read_export import (
     MANIFEST_SUFFIXES,
     Export,
     is_list,
@@ -35,7 +35,7 @@ from orchestrator.maintenance.manifests.read_export import (
     parse_documents,
     read_export,
 )
-from orchestrator.maintenance.manifests.read_manifests import TOO_DEEP
+from orchestrator.maintenance.exports.read_manifests import TOO_DEEP
 from orchestrator.text import names
 
 STDIN = Path("-")

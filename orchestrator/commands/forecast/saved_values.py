@@ -8,7 +8,7 @@ from typing import Any
 
 from orchestrator.commands.forecast.saved_objects import PDB, kind_of
 from orchestrator.kube.workloads import LISTED
-from orchestrator.maintenance.manifests.read_manifests import MAX_DEPTH, TOO_DEEP
+from orchestrator.maintenance.exports.read_manifests import MAX_DEPTH, TOO_DEEP
 
 _STRING_MAPS = frozenset({"labels", "annotations", "matchLabels", "nodeSelector", "selector"})
 #: Fields whose value, or whose direct items, are always strings.

@@ -28,7 +28,7 @@ OLD_TOPICS = {
 #: These pages mention everything, so a search only lists them if no other page matches.
 _SEARCHED_LAST = frozenset({"commands", "measurements", "output"})
 _LINK = re.compile(r"\[([^\]]+)\]\((?!https?:)([^)#]*)(?:#[^)]*)?\)")
-_MOST_RESULTS = 5
+_MAX_RESULTS = 5
 _TITLE_WEIGHT = 100
 
 
@@ -80,7 +80,7 @@ def search(query: str) -> list[ManualPage]:
     matching = [page for page in pages().values() if all(pattern.search(page.markdown) for pattern in patterns)]
     preferred = [page for page in matching if page.topic not in _SEARCHED_LAST]
     if patterns and matching:
-        return sorted(preferred or matching, key=score, reverse=True)[:_MOST_RESULTS]
+        return sorted(preferred or matching, key=score, reverse=True)[:_MAX_RESULTS]
     return [pages()[topic] for topic in difflib.get_close_matches(query.lower(), pages())]
 
 

@@ -11,7 +11,7 @@ from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.system.readiness import READINESS, host_findings
+from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
 from orchestrator.shell import invocation
 from orchestrator.transport import known_hosts
 from orchestrator.transport.commands import Sudo

@@ -33,13 +33,13 @@ FEATURE = Feature(
         "node-add": Run(
             holding=Holding.BY_NAME,
             verification=Verification.EACH_NODE,
-            undo="maintenance.machines.add.plan:undo",
+            undo="maintenance.node_membership.add.plan:undo",
             result="commands.node.add.cli:resumed_result",
         ),
         "node-remove": Run(
             holding=Holding.WITH_CLUSTER,
             verification=Verification.EACH_NODE,
-            undo="maintenance.machines.remove.plan:undo",
+            undo="maintenance.node_membership.remove.plan:undo",
             question=" permanently",
             result="commands.node.remove.cli:resumed_result",
             precheck="maintenance.forecast.command:precheck",
@@ -47,7 +47,7 @@ FEATURE = Feature(
         "node-run": Run(
             holding=Holding.WITH_CLUSTER,
             verification=Verification.EACH_NODE,
-            undo="maintenance.system.plan:undo_command",
+            undo="maintenance.host_updates.plan:undo_command",
             maintenance=True,
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",

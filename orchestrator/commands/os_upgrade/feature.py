@@ -12,7 +12,7 @@ FEATURE = Feature(
         "os-upgrade": Run(
             holding=Holding.WITH_CLUSTER,
             verification=Verification.EACH_NODE,
-            undo="maintenance.machines.replace.plan:undo",
+            undo="maintenance.node_membership.replace.plan:undo",
             maintenance=True,
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from orchestrator.maintenance.checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as roll
 from orchestrator.maintenance.playbooks.commands import NOT_STEPS, OF_PLAY, argument_keys, current_commands, is_current
 from orchestrator.maintenance.playbooks.file import WHEN
 

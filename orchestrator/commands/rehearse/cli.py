@@ -40,7 +40,7 @@ from orchestrator.paths import replace_file
 
 UPGRADE = "upgrade"
 #: A larger file is not a saved cluster: one with 1,000 nodes and 5,000 workloads takes 10 MB.
-MOST_BYTES = 64 << 20
+MAX_BYTES = 64 << 20
 _COPY = "Cluster copy"
 _FORMATS = {".html": "html", ".md": "markdown", ".xml": "junit", ".txt": "text"}
 
@@ -168,9 +168,9 @@ def _read_cluster(common: Common, saved: Path | None) -> Production:
     remedy = f"to create one: {suggest.orchestrator('rehearse --save FILE')}"
     try:
         with saved.open("rb") as file:
-            content = file.read(MOST_BYTES + 1)
-        if len(content) > MOST_BYTES:
-            raise BadUsage(f"{saved} is larger than {MOST_BYTES >> 20} MiB", remedy=remedy)
+            content = file.read(MAX_BYTES + 1)
+        if len(content) > MAX_BYTES:
+            raise BadUsage(f"{saved} is larger than {MAX_BYTES >> 20} MiB", remedy=remedy)
         return production.load(content)
     except OSError as err:
         raise BadUsage(f"cannot read {saved}: {err.strerror}", remedy=remedy) from err

@@ -36,7 +36,7 @@ from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.model import Node
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.session import Session
-from orchestrator.maintenance.checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as roll
 from orchestrator.maintenance.playbooks.file import Task
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder

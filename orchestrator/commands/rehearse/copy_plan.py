@@ -10,7 +10,7 @@ from orchestrator.commands.rehearse.production import Production, ProductionNode
 
 #: A kubelet runs 110 pods by default; the rest is for system pods, and for pods that a drain moves.
 PODS_OF_A_NODE = 60
-_MOST_CONTROL_PLANES = 3
+_MAX_CONTROL_PLANES = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ def plan(production: Production, name: str, most: int) -> CopyPlan:
     """Plan a copy with at most `most` nodes, but at least one of each role. kind names the nodes after `name`."""
     control_planes = [node for node in production.nodes if node.control_plane]
     workers = [node for node in production.nodes if not node.control_plane]
-    planes = _some_of_each(control_planes, max(1, min(_MOST_CONTROL_PLANES, most - bool(workers))))
+    planes = _some_of_each(control_planes, max(1, min(_MAX_CONTROL_PLANES, most - bool(workers))))
     others = _some_of_each(workers, max(1, most - len(planes)))
     nodes = {f"{name}-{role}{number}": node for role, chosen in (("control-plane", planes), ("worker", others))
              for number, node in zip(("", *range(2, len(chosen) + 1)), chosen, strict=False)}  # fmt: skip

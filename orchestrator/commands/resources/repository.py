@@ -21,12 +21,12 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import ReadOnlyStore, Store
 from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid
 from orchestrator.kube.objects import ApiObjects
+from orchestrator.maintenance.backup_store import encryption, retention
+from orchestrator.maintenance.backup_store.catalogue import AT_ONCE
+from orchestrator.maintenance.backup_store.destinations.url import subdirectory
+from orchestrator.maintenance.backup_store.records import RECORD, SHAPE, Part, Record, decode_as
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
-from orchestrator.maintenance.manifests.files import ARCHIVE
-from orchestrator.maintenance.storage import encryption, retention
-from orchestrator.maintenance.storage.catalogue import AT_ONCE
-from orchestrator.maintenance.storage.destinations.url import subdirectory
-from orchestrator.maintenance.storage.records import RECORD, SHAPE, Part, Record, decode_as
+from orchestrator.maintenance.exports.files import ARCHIVE
 
 #: Longer than for commands that read little, so that a nightly export survives the restart of an API server.
 PATIENCE_S = 30.0

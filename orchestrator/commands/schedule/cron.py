@@ -26,7 +26,7 @@ _NONE = re.compile(r"no crontab for|No such file or directory")
 #: Source: crontab(5) of cronie, the cron of Fedora, Red Hat and Arch: the zone of all lines below. Others ignore it.
 _ZONE = re.compile(r"\s*CRON_TZ\s*=\s*[\"']?([^\"'\s]*)[\"']?\s*")
 #: Debian's cron rejects longer commands: "command too long".
-_MOST_BYTES = 998
+_MAX_BYTES = 998
 
 
 class Cron:
@@ -50,10 +50,10 @@ class Cron:
         variables = [f"{name}={value}" for name, value in job.environment.items()]
         command = f"cd {shlex.quote(job.directory)} && {shlex.join(['env', *variables, *job.argv])}"
         command = command.replace("%", r"\%") + _end(job.playbook)
-        if len(os.fsencode(command)) > _MOST_BYTES:
+        if len(os.fsencode(command)) > _MAX_BYTES:
             path = os.pathsep.join(["/usr/local/bin", "/usr/bin", "/bin", str(Path(job.argv[0]).parent)])
             raise BadUsage(
-                f"the crontab line would be {len(os.fsencode(command))} bytes long, but cron allows {_MOST_BYTES}",
+                f"the crontab line would be {len(os.fsencode(command))} bytes long, but cron allows {_MAX_BYTES}",
                 remedy=f"the line includes PATH; shorten it with `export PATH={shlex.quote(path)}`, then try again",
             )
         return {"crontab": f"{cron_times(times)} {command}"}

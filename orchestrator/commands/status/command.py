@@ -14,12 +14,12 @@ from orchestrator.commands.status.overview import LockHolder, NewestBackup, Over
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden
-from orchestrator.kube.causes import MOST, newest_warning
+from orchestrator.kube.causes import MAX_CAUSES, newest_warning
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.records import Records
-from orchestrator.maintenance.checks.ask import first_results
-from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.text import printable_line
 
 
@@ -91,7 +91,7 @@ def _stopped_runs(cordoning: Collection[str]) -> dict[str, str]:
 
 def _with_failures(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:
     """Add events to the first StatefulSets and DaemonSets that lack pods: their status does not say why."""
-    left, found = MOST, []
+    left, found = MAX_CAUSES, []
     for workload in workloads:
         lacks = workload.kind in ("StatefulSet", "DaemonSet") and workload.pods < (workload.wanted or 0)
         if lacks and left:
@@ -107,7 +107,7 @@ def _with_warnings(reader: KubeReader, seen: Overview) -> Overview:
     """Add events to the first few pods that are not ready, if their conditions have no message."""
     pods = (
         replace(pod, waiting_message=pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid))
-        if place < MOST and pod.deleting_since is None
+        if place < MAX_CAUSES and pod.deleting_since is None
         else pod
         for place, pod in enumerate(seen.unready)
     )

@@ -26,8 +26,8 @@ from orchestrator.kube.model import CLUSTER_STOPPED, Pod
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application
-from orchestrator.maintenance.eviction.moved_pods import reattach_command
-from orchestrator.maintenance.eviction.placement import OUT_OF_SERVICE, NodeCordon
+from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
+from orchestrator.maintenance.drain_rules.placement import OUT_OF_SERVICE, NodeCordon
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.text import ago, bullets, columns, count, limited, wrapped
 from orchestrator.text import names, shorten

@@ -16,10 +16,10 @@ from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, Budget, Node, Pod, T
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
-from orchestrator.maintenance.checks.model import CheckResult
 from orchestrator.maintenance.components.addons import OutdatedAddons
-from orchestrator.maintenance.eviction.budgets import ClosedBudget, closed, with_missing_pods
-from orchestrator.maintenance.eviction.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
+from orchestrator.maintenance.custom_checks.model import CheckResult
+from orchestrator.maintenance.drain_rules.budgets import ClosedBudget, closed, with_missing_pods
+from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, cordon_of, obstacles, shut_out
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.on_demand import opens_on_demand

@@ -15,7 +15,7 @@ from orchestrator.cli.options import Accept, Common
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.moves.give_back import moving_pods
-from orchestrator.maintenance.eviction.cordon_steps import FOREIGN_CORDON
+from orchestrator.maintenance.drain_rules.cordon_steps import FOREIGN_CORDON
 
 ForceOwner = Annotated[
     bool, typer.Option("--force-owner", hidden=True, help=f"The old spelling of --accept {FOREIGN_CORDON}.")

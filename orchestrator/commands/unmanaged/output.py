@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from orchestrator import suggest
 from orchestrator.commands.unmanaged.schema import UnmanagedPods, UnmanagedShape
-from orchestrator.maintenance.eviction.unmanaged import PodOutcome, Unmanaged, UnmanagedResult
+from orchestrator.maintenance.drain_rules.unmanaged import PodOutcome, Unmanaged, UnmanagedResult
 from orchestrator.output.bodies import build
 from orchestrator.output.text import columns, count
 from orchestrator.text import names

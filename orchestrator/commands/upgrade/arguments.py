@@ -20,10 +20,10 @@ from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.eviction.params import AT_RISK
-from orchestrator.maintenance.rolling.machines import check as check_machines
-from orchestrator.maintenance.system.facts import select
-from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.host_updates.facts import select
+from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.rolling.provisioning import check as check_machines
 from orchestrator.operations import App
 
 #: kubeadm needs at least a minute on a control plane node, so a shorter limit must be a typo.

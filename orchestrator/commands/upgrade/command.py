@@ -41,16 +41,16 @@ from orchestrator.maintenance import findings as maintenance_findings
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.quorum import leading_nodes
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
-from orchestrator.maintenance.machines.add.plan import AddRequest
-from orchestrator.maintenance.machines.replace.command import find_machines
-from orchestrator.maintenance.machines.replace.plan import Replacement
+from orchestrator.maintenance.host_updates.command import HostWork, check_hosts, read_work, resolve_strategy
+from orchestrator.maintenance.host_updates.options import RebootPolicy
+from orchestrator.maintenance.host_updates.plan import HostTask
+from orchestrator.maintenance.node_membership.add.plan import AddRequest
+from orchestrator.maintenance.node_membership.replace.command import find_machines
+from orchestrator.maintenance.node_membership.replace.plan import Replacement
 from orchestrator.maintenance.packages.files.locations import ReleaseFiles
 from orchestrator.maintenance.packages.sources import FILES
 from orchestrator.maintenance.rolling.command import read_safeguards
-from orchestrator.maintenance.rolling.machines import version_suffix
-from orchestrator.maintenance.system.command import HostWork, check_hosts, read_work, resolve_strategy
-from orchestrator.maintenance.system.options import RebootPolicy
-from orchestrator.maintenance.system.plan import HostTask
+from orchestrator.maintenance.rolling.provisioning import version_suffix
 from orchestrator.maintenance.verification.earlier_runs import unfinished_run
 from orchestrator.output.text import count
 

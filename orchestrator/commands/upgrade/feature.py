@@ -25,7 +25,7 @@ FEATURE = Feature(
         "upgrade": Run(
             holding=Holding.WITH_CLUSTER,
             verification=Verification.EACH_NODE,
-            undo="maintenance.machines.replace.plan:undo",
+            undo="maintenance.node_membership.replace.plan:undo",
             maintenance=True,
             knows_all_nodes=True,
             rollback_hint="commands.upgrade.rollback.plan:rollback_hint",

@@ -11,9 +11,9 @@ from orchestrator.kube.versions import (
     WorkerOrder,
 )
 from orchestrator.maintenance.edits.patches import DIRECTORY as KEPT_PATCHES
+from orchestrator.maintenance.host_updates.options import HostOptions
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import check_strategy
-from orchestrator.maintenance.system.options import HostOptions
 
 PAUSES = ("first-control-plane", "control-planes", "first-worker")
 

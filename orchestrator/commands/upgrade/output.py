@@ -13,8 +13,8 @@ from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.maintenance.findings import finding_list
+from orchestrator.maintenance.host_updates import output as systems
 from orchestrator.maintenance.rolling.durations import Durations, last_duration
-from orchestrator.maintenance.system import output as systems
 from orchestrator.output.bodies import build
 from orchestrator.output.console import verb
 from orchestrator.output.text import wrapped

@@ -16,7 +16,7 @@ from orchestrator.kube.versions import UpgradePath, Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.findings import Finding, unaccepted, worst_first
-from orchestrator.maintenance.system.command import HostWork
+from orchestrator.maintenance.host_updates.command import HostWork
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,8 +15,8 @@ from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.etcd.members import parse_members
-from orchestrator.maintenance.snapshots import bbolt
-from orchestrator.maintenance.snapshots.snapshot import read_membership_buckets
+from orchestrator.maintenance.snapshot_format import bbolt
+from orchestrator.maintenance.snapshot_format.snapshot import read_membership_buckets
 from orchestrator.shell import script
 
 #: The member list of the etcd member on a host, and pages of its database. Takes the numbers of additional pages.

@@ -26,11 +26,11 @@ from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished,
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
+from orchestrator.maintenance.drain_rules.filters import PodAction
+from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
-from orchestrator.maintenance.eviction.filters import PodAction
-from orchestrator.maintenance.eviction.judging import judge_pods
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.eviction.placement import ignores_cordon
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.steps import PackageFacts

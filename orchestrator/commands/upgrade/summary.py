@@ -16,8 +16,8 @@ from orchestrator.commands.upgrade.services import output as services
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.api_address.output import interrupting_holders
 from orchestrator.maintenance.api_address.steps import HandOverAddress
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.edits.steps import VerifyEdits
-from orchestrator.maintenance.eviction.params import AT_RISK
 from orchestrator.maintenance.findings import (
     Finding,
     Severity,
@@ -27,9 +27,9 @@ from orchestrator.maintenance.findings import (
     is_accepted,
     is_hidden_note,
 )
+from orchestrator.maintenance.host_updates import output as systems
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration, restarts_api
-from orchestrator.maintenance.system import output as systems
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.output.text import count, wrapped
 from orchestrator.text import elapsed, names

@@ -28,6 +28,15 @@ from orchestrator.errors import (
     Locked,
     Refused,
 )
+from orchestrator.maintenance.backup_store import catalogue, keys, retention
+from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backup_store.destinations.url import (
+    match_node_path,
+    missing_directory,
+    open_store,
+    parse_destination,
+)
+from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups.offline_etcd import read_status_offline
 from orchestrator.maintenance.backups.plan import BackupRequest
@@ -39,15 +48,6 @@ from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.storage import catalogue, keys, retention
-from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.storage.destinations.url import (
-    match_node_path,
-    missing_directory,
-    open_store,
-    parse_destination,
-)
-from orchestrator.maintenance.storage.records import Record
 from orchestrator.text import size
 
 #: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.

@@ -19,9 +19,9 @@ from orchestrator.cluster.inventory import CONTROL_PLANE, node_at, runs_on
 from orchestrator.cluster.topology import RecordedHosts, Topology
 from orchestrator.errors import ApiError, ApiNotFound, ApiUnauthorized, ApiUnreachable, Refused
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import Etcd
-from orchestrator.maintenance.storage.records import Record
 from orchestrator.transport.locate import destination_of
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from functools import partial
 from typing import Any
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import steps
 from orchestrator.maintenance.backups.drill.steps import DrillSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.rolling.steps import TidyHost
-from orchestrator.maintenance.storage.records import RecordedHost
 
 KIND = "backup"
 #: Enough for a large database over a slow link.

@@ -32,19 +32,19 @@ from orchestrator.errors import (
     SnapshotInvalid,
     StoreError,
 )
-from orchestrator.maintenance.backups import recovery_archive
-from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
-from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine
-from orchestrator.maintenance.storage import catalogue, encryption, foreign_snapshots, records
-from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.storage.destinations.url import (
+from orchestrator.maintenance.backup_store import catalogue, encryption, foreign_snapshots, records
+from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backup_store.destinations.url import (
     is_remote_file,
     open_store,
     parse_destination,
     split_file,
     subdirectory,
 )
-from orchestrator.maintenance.storage.records import Part, Record
+from orchestrator.maintenance.backup_store.records import Part, Record
+from orchestrator.maintenance.backups import recovery_archive
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
 from orchestrator.output.schema import Shape
 
 Failed = tuple[str, OrchestratorError]

@@ -20,16 +20,16 @@ from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable, HostError, OrchestratorError, Refused
+from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backup_store.encryption import pack
+from orchestrator.maintenance.backup_store.keys import check_recipients
+from orchestrator.maintenance.backup_store.records import KeyHash, Part, Record, RecordedHost
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_hash, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.snapshots.snapshot import Peer, Snapshot, examine, is_intact
-from orchestrator.maintenance.storage import records
-from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
-from orchestrator.maintenance.storage.encryption import pack
-from orchestrator.maintenance.storage.keys import check_recipients
-from orchestrator.maintenance.storage.records import KeyHash, Part, Record, RecordedHost
+from orchestrator.maintenance.snapshot_format.snapshot import Peer, Snapshot, examine, is_intact
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 from orchestrator.transport.locate import destination_of

@@ -16,15 +16,15 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, read_facts, recorded
 from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
+from orchestrator.maintenance.backup_store import catalogue, records, retention
+from orchestrator.maintenance.backup_store.destinations.url import missing_directory, open_store, parse_destination
+from orchestrator.maintenance.backup_store.encryption import measure, memory_file, pack
+from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups import recovery_archive as recovery
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, staged_snapshot
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
-from orchestrator.maintenance.storage import catalogue, records, retention
-from orchestrator.maintenance.storage.destinations.url import missing_directory, open_store, parse_destination
-from orchestrator.maintenance.storage.encryption import measure, memory_file, pack
-from orchestrator.maintenance.storage.records import Part, Record
+from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
 from orchestrator.shell import invocation, script
 
 _PROBLEM = ".lacks"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.kube.workloads import ApplicationKey, replicated
 from orchestrator.maintenance.drain.waits import POD_LIST, waiting_for_new_pod
-from orchestrator.maintenance.eviction.budgets import explained
+from orchestrator.maintenance.drain_rules.budgets import explained
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod

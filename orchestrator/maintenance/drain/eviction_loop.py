@@ -24,16 +24,16 @@ from orchestrator.maintenance.drain.moves.give_back import give_back
 from orchestrator.maintenance.drain.moves.mover import Mover
 from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain.waits import PASSING, WAITING_FOR
-from orchestrator.maintenance.eviction.handling import EVICTION, Handling
-from orchestrator.maintenance.eviction.moved_pods import serves
+from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.moved_pods import serves
 from orchestrator.output.text import count
 from orchestrator.text import NAMES, elapsed
 
 if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.engine.plan import Step
-    from orchestrator.maintenance.eviction.judging import JudgedPods
-    from orchestrator.maintenance.eviction.params import DrainParams
+    from orchestrator.maintenance.drain_rules.judging import JudgedPods
+    from orchestrator.maintenance.drain_rules.params import DrainParams
 
 #: The shortest time between two reports of progress, and the longest while nothing changes.
 REPORT_S = 1.0
@@ -45,7 +45,7 @@ EVICTION_TIMEOUT_S = 30.0
 RESYNC_S = 1.5
 #: The smallest and the largest share of a drain's timeout in which pods wait for replacements and connections. Between
 #: these, the longest grace period is left for the last pods.
-LEAST_WAITING, MOST_WAITING = 1 / 3, 1 / 2
+MIN_WAITING, MAX_WAITING = 1 / 3, 1 / 2
 
 
 class NodeDrain:
@@ -132,7 +132,7 @@ class NodeDrain:
             return math.inf
         left_s = self._run.deadline - now
         grace_s = max(pod.grace_s for pod in pods) if self._grace_s is None else self._grace_s
-        return now + min(left_s * MOST_WAITING, max(left_s * LEAST_WAITING, left_s - grace_s - REPORT_S))
+        return now + min(left_s * MAX_WAITING, max(left_s * MIN_WAITING, left_s - grace_s - REPORT_S))
 
     def run(self) -> None:
         """Evict all pods that are not kept. After a request to stop, only wait for evictions that were sent."""

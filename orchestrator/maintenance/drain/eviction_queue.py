@@ -27,9 +27,9 @@ from orchestrator.maintenance.drain.accounts import (
     application_accounts,
 )
 from orchestrator.maintenance.drain.waits import MOVES_FIRST, RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
-from orchestrator.maintenance.eviction.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
-from orchestrator.maintenance.eviction.filters import kept
-from orchestrator.maintenance.eviction.moved_pods import deployment_of, original_labels
+from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
+from orchestrator.maintenance.drain_rules.filters import kept
+from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod, PodChange
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 #: The first pause after a temporary failure, in seconds. The pause doubles up to the second value.
 RETRY_FIRST_S = 0.5
 #: kubectl always pauses for this long.
-RETRY_MOST_S = 5.0
+RETRY_MAX_S = 5.0
 
 
 class State(StrEnum):
@@ -253,7 +253,7 @@ class EvictionQueue:
     def namespace_read(self, namespace: str, pods: Iterable[Pod] | None, now: float) -> None:
         """Record all pods of `namespace`; None if the request failed."""
         if pods is None:
-            self._looks[namespace] = now + RETRY_MOST_S
+            self._looks[namespace] = now + RETRY_MAX_S
             return
         seen = tuple(pods)
         for application in self._applications.values():
@@ -542,6 +542,6 @@ class EvictionQueue:
     def _delay(self, item: _Item, why: str, retry_after_s: float | None, now: float) -> None:
         item.why = why
         self._move(item, State.WAITING)
-        pause = retry_after_s if retry_after_s is not None else min(RETRY_MOST_S, RETRY_FIRST_S * 2 ** (item.tries - 1))
+        pause = retry_after_s if retry_after_s is not None else min(RETRY_MAX_S, RETRY_FIRST_S * 2 ** (item.tries - 1))
         self._order += 1
         heapq.heappush(self._delayed, (now + pause, self._order, item))

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from orchestrator.engine.plan import StepFacts
-from orchestrator.maintenance.eviction.budgets import closed
-from orchestrator.maintenance.eviction.handling import EVICTION, Handling
-from orchestrator.maintenance.eviction.interrupts import serves_volumes, workload_name
-from orchestrator.maintenance.eviction.placement import ignores_cordon, moves, why_no_node
+from orchestrator.maintenance.drain_rules.budgets import closed
+from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
+from orchestrator.maintenance.drain_rules.placement import ignores_cordon, moves, why_no_node
 from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.output.text import count
 
@@ -37,16 +37,16 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
     handlings = {pod.key: known.get(pod.key, EVICTION) for pod in pods}
     if "deployments" in survey.facts.unread and any(each.required for each in handlings.values()):
         reader.deployments("")  # raises the error: `--move-first always` cannot do without them
-    fates = {
-        fate.name: (each.name, fate)
+    impacts = {
+        impact.name: (each.name, impact)
         for each in survey.forecast.applications
-        for fate in each.fates
-        if fate.node == node and fate.name in handlings
+        for impact in each.impacts
+        if impact.node == node and impact.name in handlings
     }
     obstacles = {key: each.obstacle.why for key, each in handlings.items() if each.obstacle}
     unschedulable = [pod for pod in pods if moves(pod) and not ignores_cordon(pod) and not handlings[pod.key].has_room]
     others = [each for each in survey.facts.nodes if each.name != node]
-    blocked = [pod for pod in pods if pod.ready and pod.key in fates and fates[pod.key][1].verdict is Verdict.NEVER]
+    blocked = [pod for pod in pods if pod.ready and pod.key in impacts and impacts[pod.key][1].verdict is Verdict.NEVER]
     without = {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)} if unschedulable else {}
     serving = [pod for pod in unschedulable if pod.ready and not pod.completes and not serves_volumes(pod)]
     return Expectations(
@@ -54,8 +54,8 @@ def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Seque
         relabels=any(map(_may_relabel, handlings.values())),
         down={
             name: obstacles[key]
-            for key, (name, fate) in fates.items()
-            if key in obstacles and fate.verdict is Verdict.DOWN and not fate.pending
+            for key, (name, impact) in impacts.items()
+            if key in obstacles and impact.verdict is Verdict.DOWN and not impact.pending
         },
         stay={key: [why] for key, why in obstacles.items() if handlings[key].required},
         notes=_always_blocking([pod for pod in blocked if not handlings[pod.key].moves_first], survey.facts.budgets),

@@ -12,8 +12,8 @@ from orchestrator.kube.causes import Cause, find_causes, find_warnings, remedies
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.eviction_queue import EvictionQueue, Progress, Waiting
-from orchestrator.maintenance.eviction.budgets import closed, opening_on_demand, with_missing_pods
-from orchestrator.maintenance.eviction.placement import obstacles, why_no_node
+from orchestrator.maintenance.drain_rules.budgets import closed, opening_on_demand, with_missing_pods
+from orchestrator.maintenance.drain_rules.placement import obstacles, why_no_node
 from orchestrator.text import NAMES, elapsed, names
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.eviction.judging import runs_job
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.judging import runs_job
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.output.text import ago, count
 from orchestrator.text import elapsed, names

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.eviction.handling import Handling
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.handling import Handling
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.output.text import count
 from orchestrator.text import names
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.eviction.handling import EVICTION, Handling
-from orchestrator.maintenance.eviction.moved_pods import application, original_labels
+from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.moved_pods import application, original_labels
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -13,8 +13,8 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
-from orchestrator.maintenance.eviction.interrupts import serves_volumes
-from orchestrator.maintenance.eviction.moved_pods import application, serves
+from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
+from orchestrator.maintenance.drain_rules.moved_pods import application, serves
 from orchestrator.output.text import count
 from orchestrator.text import shorten
 

@@ -14,9 +14,9 @@ from orchestrator.maintenance.drain.job_steps import AwaitJobs
 from orchestrator.maintenance.drain.moves.steps import EndMoves
 from orchestrator.maintenance.drain.request_steps import WithdrawRequests
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon, was_unschedulable
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon, was_unschedulable
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 
 #: The timeout for changing one object: the server needs milliseconds, the rest is for retries.

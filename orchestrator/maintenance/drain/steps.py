@@ -25,19 +25,19 @@ from orchestrator.maintenance.drain.order import groups, webhooks_first
 from orchestrator.maintenance.drain.outcome import report_outcome
 from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain.stranded import stranded_workloads
-from orchestrator.maintenance.eviction.conditions import DrainConditions
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreScheduling, Uncordon
-from orchestrator.maintenance.eviction.filters import (
+from orchestrator.maintenance.drain_rules.conditions import DrainConditions
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreScheduling, Uncordon
+from orchestrator.maintenance.drain_rules.filters import (
     DAEMON_SET,
     EMPTY_DIR,
     NO_CONTROLLER,
     PodAction,
 )
-from orchestrator.maintenance.eviction.handling import EVICTION, Handling
-from orchestrator.maintenance.eviction.interrupts import is_interrupted, serves_volumes, workload_name
-from orchestrator.maintenance.eviction.judging import JudgedPods, judge_pods
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.eviction.placement import ignores_cordon
+from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, serves_volumes, workload_name
+from orchestrator.maintenance.drain_rules.judging import JudgedPods, judge_pods
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.forecast.survey import DrainSurvey, survey_node, survey_plan
 from orchestrator.output.text import count
 from orchestrator.text import names

@@ -21,7 +21,7 @@ from orchestrator.maintenance.in_cluster import pod
 from orchestrator.maintenance.playbooks.file import NAME
 from orchestrator.yaml_file import (
     BOOLEANS,
-    MOST_MISTAKES,
+    MAX_MISTAKES,
     Mistake,
     compose,
     format_mistakes,
@@ -37,7 +37,7 @@ STAGE_KEYS = ("name", "clusters", "parallel", "soak", "approval")
 JOB_KEYS = ("image", "namespace", "storage-class", "env-secrets")
 #: A cluster's name becomes part of the names of its Job and its PVC, which have up to 63 characters.
 CLUSTER_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
-MOST_PARALLEL = 100
+MAX_PARALLEL = 100
 #: As in Docker Compose, top-level keys with this prefix are ignored. They are a place for anchors.
 EXTENSION = "x-"
 
@@ -129,7 +129,7 @@ class _FleetReader:
             if not members:
                 self._report(item, "this stage has no `clusters`")
             for member in members:
-                if len(self._mistakes) >= MOST_MISTAKES:
+                if len(self._mistakes) >= MAX_MISTAKES:
                     return ()
                 cluster = self._text(member)
                 if cluster not in clusters:
@@ -144,8 +144,8 @@ class _FleetReader:
 
     def _stage(self, name: str, clusters: tuple[str, ...], keys: Mapping[str, yaml.Node]) -> FleetStage:
         parallel, approval = self._text(keys.get("parallel")) or "1", self._text(keys.get("approval"))
-        if not re.fullmatch(r"[0-9]{1,3}", parallel) or not 1 <= int(parallel) <= MOST_PARALLEL:
-            self._report(keys["parallel"], f"`parallel` must be a number from 1 to {MOST_PARALLEL}")
+        if not re.fullmatch(r"[0-9]{1,3}", parallel) or not 1 <= int(parallel) <= MAX_PARALLEL:
+            self._report(keys["parallel"], f"`parallel` must be a number from 1 to {MAX_PARALLEL}")
             parallel = "1"
         if "approval" in keys and approval.lower() not in BOOLEANS:
             self._report(keys["approval"], "`approval` must be true or false")

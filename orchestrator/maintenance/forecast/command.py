@@ -7,9 +7,9 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.engine.events import Event
 from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import ApiForbidden
-from orchestrator.maintenance.eviction.filters import PodAction
-from orchestrator.maintenance.eviction.judging import judge_pods
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.filters import PodAction
+from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast import node_loss, output
 from orchestrator.maintenance.forecast.facts import NodeForecast, Verdict
 from orchestrator.maintenance.forecast.plan import stages_of
@@ -44,7 +44,7 @@ def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
     if not any(stage.removed for stage in stages_of(plan)):
         return ()
     applications = _read_and_forecast(app, plan).applications
-    return tuple(each.name for each in applications if each.fate.verdict.rank < Verdict.MOVES.rank)
+    return tuple(each.name for each in applications if each.impact.verdict.rank < Verdict.MOVES.rank)
 
 
 def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
@@ -62,20 +62,20 @@ def _report(app: Connection, forecast: NodeForecast) -> None:
     noticed = [
         each
         for each in forecast.applications
-        if not each.fate.is_harmless or each.fate.is_degraded or each.has_side_effects
+        if not each.impact.is_harmless or each.impact.is_degraded or each.has_side_effects
         if not each.stops and each.is_evictable
     ]
     noticed.sort(key=lambda each: not each.data_paths)
     for each in noticed[:SHOWN]:
-        fate = each.fate
+        impact = each.impact
         app.sink.emit(
             Event(
                 "forecast.application",
                 {
                     "application": each.name,
-                    "node": fate.node,
-                    "verdict": fate.verdict.value,
-                    "verdict_text": each.impact,
+                    "node": impact.node,
+                    "verdict": impact.verdict.value,
+                    "verdict_text": each.label,
                     "why": each.why,
                 },
                 "warning",

@@ -10,22 +10,22 @@ from orchestrator import suggest
 from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.filters import PodAction, PodVerdict, judge
-from orchestrator.maintenance.eviction.interrupts import is_interrupted, workload_name
-from orchestrator.maintenance.eviction.judging import runs_job
-from orchestrator.maintenance.eviction.moved_pods import application
-from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
+from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, judge
+from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, workload_name
+from orchestrator.maintenance.drain_rules.judging import runs_job
+from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
     ClusterFacts,
-    Fate,
     NodeForecast,
     NodeStage,
+    PodImpact,
     Verdict,
     worst,
 )
-from orchestrator.maintenance.forecast.fates import Fates, agree
 from orchestrator.maintenance.forecast.handlings import handlings
+from orchestrator.maintenance.forecast.impacts import ImpactRules, agree
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate, with_new_nodes
@@ -47,7 +47,7 @@ _WITHOUT = {
 #: A pod that is still terminating this long after its grace period is stuck.
 _LATE_S = 60.0
 
-_ByApplication = dict[ApplicationKey, list[Fate]]
+_ByApplication = dict[ApplicationKey, list[PodImpact]]
 
 
 def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParams) -> NodeForecast:
@@ -66,19 +66,19 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
         for key, removal in removals.items()
         if removal is Removal.FINISHES
     }
-    fates = Fates(lookup, flags, rules, removed)
+    impacts = ImpactRules(lookup, flags, rules, removed)
     simulations = list(simulate(lookup, stages, removals, budgets=not flags.disable_eviction))
     found: _ByApplication = defaultdict(
-        list, agree([_by_application(fates, simulation, judged) for simulation in simulations])
+        list, agree([_by_application(impacts, simulation, judged) for simulation in simulations])
     )
     for pod in pods:
         if pod.key not in removals:
             why = "static pod" if pod.mirror else "DaemonSet pod"
-            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True))
+            found[application(pod)].append(PodImpact(pod.key, pod.node, Verdict.STAYS, why, gap_s=0.0, routine=True))
     for pod in _overdue(lookup, {*nodes}, flags):
         if selector.holds(pod.labels):
             why = f"{pod.name} has been terminating for {ago(facts.now - (pod.deleting_since or 0.0))}"
-            found[application(pod)].append(Fate(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node)))
+            found[application(pod)].append(PodImpact(pod.key, pod.node, Verdict.WAITS, why, _stuck_hint(pod.node)))
     # A new node has the labels of the old one, and so seems to have its disks.
     _lose_volumes(Lookup(facts) if any(stage.replaced for stage in stages) else lookup, removed, found)
     applications = (_application(identity, each, flags.despite) for identity, each in found.items())
@@ -150,24 +150,26 @@ def _way_to_move(pod: Pod, flags: DrainParams, rules: MoveRules) -> Removal:
     return Removal.MOVES_FIRST if may_move else Removal.EVICTED
 
 
-def _by_application(fates: Fates, simulation: Iterable[Departure], judged: Mapping[str, PodVerdict]) -> _ByApplication:
+def _by_application(
+    impacts: ImpactRules, simulation: Iterable[Departure], judged: Mapping[str, PodVerdict]
+) -> _ByApplication:
     departures: dict[ApplicationKey, list[Departure]] = defaultdict(list)
     for departure in simulation:
         departures[application(departure.pod)].append(departure)
     return {
-        identity: [_refused(fate, judged[fate.name]) for fate in fates.of(identity, own)]
+        identity: [_refused(impact, judged[impact.name]) for impact in impacts.of(identity, own)]
         for identity, own in departures.items()
     }
 
 
-def _refused(fate: Fate, judged: PodVerdict) -> Fate:
+def _refused(impact: PodImpact, judged: PodVerdict) -> PodImpact:
     """Add why the drain refuses the pod by kubectl's rules. `--accept` does not override these."""
     if judged.outcome is not PodAction.REFUSE:
-        return fate
-    fate = replace(fate, refusals=judged.reasons)
+        return impact
+    impact = replace(impact, refusals=judged.reasons)
     if blocker := next((reason for reason in judged.reasons if reason.remedy), None):
-        return replace(fate, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
-    return fate
+        return replace(impact, verdict=Verdict.NEVER, why=blocker.text, remedy=blocker.remedy, stops=None)
+    return impact
 
 
 def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> None:
@@ -198,17 +200,17 @@ def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> N
         what = f"its PVC {claim}" if user else "this PVC"
         why = f"the data of {what} is on a local disk of {node}, which is being removed"
         remedy = "copy the data to a volume on another node first"
-        fate = Fate(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
-        found[identity] = [fate, *(each for each in found[identity] if each.name != fate.name or each.refusals)]
+        impact = PodImpact(user.key if user else volume.claim, node, Verdict.LOST, why, remedy, stops=Verdict.LOST)
+        found[identity] = [impact, *(each for each in found[identity] if each.name != impact.name or each.refusals)]
 
 
-def _application(identity: ApplicationKey, fates: Iterable[Fate], despite: Sequence[str]) -> ApplicationForecast:
-    """Return the forecast of a workload, with the worst fate of each pod: a pod may have to leave several nodes."""
-    by_pod: dict[str, list[Fate]] = defaultdict(list)
-    for fate in fates:
-        by_pod[fate.name].append(fate)
-    every = [fate for own in by_pod.values() for fate in own]
+def _application(identity: ApplicationKey, impacts: Iterable[PodImpact], despite: Sequence[str]) -> ApplicationForecast:
+    """Return the forecast of a workload, with the worst impact of each pod: a pod may have to leave several nodes."""
+    by_pod: dict[str, list[PodImpact]] = defaultdict(list)
+    for impact in impacts:
+        by_pod[impact.name].append(impact)
+    every = [impact for own in by_pod.values() for impact in own]
     named = f"{identity.namespace}/{identity.name}" in despite
-    accepted = named or all(fate.stops in despite for fate in every if fate.stops)
+    accepted = named or all(impact.stops in despite for impact in every if impact.stops)
     each = (replace(worst(own), refusals=own[-1].refusals) for _, own in sorted(by_pod.items()))
     return ApplicationForecast(identity, tuple(each), accepted)

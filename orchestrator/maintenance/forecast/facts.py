@@ -20,8 +20,8 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.filters import EMPTY_DIR, Reason
-from orchestrator.maintenance.eviction.handling import Handling
+from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, Reason
+from orchestrator.maintenance.drain_rules.handling import Handling
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,7 @@ _SHOWN = {
 
 
 @dataclass(frozen=True, slots=True)
-class Fate:
+class PodImpact:
     """What happens to one pod, or to a volume that no pod uses."""
 
     name: str  # `namespace/name`
@@ -138,18 +138,18 @@ class Fate:
         return self.verdict.rank >= Verdict.MOVES.rank or self.is_degraded or is_expected_wait
 
     @property
-    def impact(self) -> str:
+    def label(self) -> str:
         """The verdict's word on screens."""
         return "degraded" if self.is_degraded else self.verdict.shown
 
 
-F = TypeVar("F", bound=Fate)
+F = TypeVar("F", bound=PodImpact)
 
 
-def worst(fates: Iterable[F]) -> F:
-    """Return the most important fate: the first that stops a command, else the first with the worst verdict."""
+def worst(impacts: Iterable[F]) -> F:
+    """Return the most important impact: the first that stops a command, else the first with the worst verdict."""
     return min(
-        fates, key=lambda f: (f.stops is None, f.is_harmless, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds)
+        impacts, key=lambda f: (f.stops is None, f.is_harmless, f.verdict.rank, not f.pending, f.gap_s == 0, -f.rounds)
     )
 
 
@@ -158,7 +158,7 @@ class ApplicationForecast:
     """What happens to a workload."""
 
     identity: ApplicationKey
-    fates: tuple[Fate, ...]  # of its pods on the nodes
+    impacts: tuple[PodImpact, ...]  # of its pods on the nodes
     accepted: bool = False  # the user has accepted everything that would block a command
 
     @property
@@ -167,19 +167,19 @@ class ApplicationForecast:
         return f"{self.identity.namespace}/{self.identity.name}"
 
     @property
-    def fate(self) -> Fate:
-        """The most important fate of its pods."""
-        return worst(self.fates)
+    def impact(self) -> PodImpact:
+        """The most important impact of its pods."""
+        return worst(self.impacts)
 
     @property
     def stops(self) -> bool:
         """Whether it blocks a command until the user accepts the risk."""
-        return not self.accepted and any(fate.stops for fate in self.fates)
+        return not self.accepted and any(impact.stops for impact in self.impacts)
 
     @property
     def refusals(self) -> tuple[Reason, ...]:
         """Why a drain refuses its pods by kubectl's rules."""
-        return tuple(dict.fromkeys(reason for fate in self.fates for reason in fate.refusals))
+        return tuple(dict.fromkeys(reason for impact in self.impacts for reason in impact.refusals))
 
     @property
     def is_evictable(self) -> bool:
@@ -189,38 +189,38 @@ class ApplicationForecast:
     @property
     def data_paths(self) -> tuple[str, ...]:
         """Where its pods lose emptyDir volumes that seem to hold data."""
-        return tuple(dict.fromkeys(path for fate in self.fates for path in fate.data_paths))
+        return tuple(dict.fromkeys(path for impact in self.impacts for path in impact.data_paths))
 
     @property
     def changes_revision(self) -> bool:
         """Whether one of its pods comes back with a newer template."""
-        return any(fate.changes_revision for fate in self.fates)
+        return any(impact.changes_revision for impact in self.impacts)
 
     @property
     def manual_step(self) -> str:
         """What a person has to do before its new pods work, or ""."""
-        return next((fate.manual_step for fate in self.fates if fate.manual_step), "")
+        return next((impact.manual_step for impact in self.impacts if impact.manual_step), "")
 
     @property
     def drops_requests(self) -> bool:
         """Whether a few requests may fail although it keeps serving."""
-        return any(fate.drops_requests for fate in self.fates)
+        return any(impact.drops_requests for impact in self.impacts)
 
     @property
     def has_side_effects(self) -> bool:
         """Whether its new pods need a manual step, or differ from the old ones in their data or template."""
-        return bool(self.data_paths or self.manual_step) or self.changes_revision or self.fate.leaves_data
+        return bool(self.data_paths or self.manual_step) or self.changes_revision or self.impact.leaves_data
 
     @property
-    def impact(self) -> str:
+    def label(self) -> str:
         """Its word on screens."""
-        return Verdict.LOST.shown if self.data_paths and not self.fate.stops else self.fate.impact
+        return Verdict.LOST.shown if self.data_paths and not self.impact.stops else self.impact.label
 
     @property
     def why(self) -> str:
         """The reason for its verdict, with what else happens to any of its pods."""
         parts = [f"its emptyDir data in {', '.join(self.data_paths)} is deleted"] if self.data_paths else []
-        parts.append(self.fate.why)
+        parts.append(self.impact.why)
         if self.manual_step:
             parts.append(f"manual step after its restart: {self.manual_step}")
         if self.changes_revision:
@@ -250,7 +250,7 @@ class NodeForecast:
     ) -> NodeForecast:
         """Return the forecast, with its workloads in order."""
         return cls(
-            tuple(nodes), tuple(sorted(applications, key=lambda a: (a.fate.verdict.rank, a.identity))), (*notes,)
+            tuple(nodes), tuple(sorted(applications, key=lambda a: (a.impact.verdict.rank, a.identity))), (*notes,)
         )
 
     @property

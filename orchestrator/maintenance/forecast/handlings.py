@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from orchestrator.maintenance.eviction.handling import Handling, Obstacle
-from orchestrator.maintenance.eviction.moved_pods import application
-from orchestrator.maintenance.eviction.params import MoveFirst
+from orchestrator.maintenance.drain_rules.handling import Handling, Obstacle
+from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.params import MoveFirst
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules

@@ -22,7 +22,7 @@ from orchestrator.kube.model import (
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import LISTED, ApplicationKey
-from orchestrator.maintenance.eviction.moved_pods import application, deployment_of, original_labels
+from orchestrator.maintenance.drain_rules.moved_pods import application, deployment_of, original_labels
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 T = TypeVar("T")

@@ -12,8 +12,8 @@ from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
 from orchestrator.kube.policy_engines import why_labels_stay
 from orchestrator.kube.scheduling import HOSTNAME
-from orchestrator.maintenance.eviction.handling import Obstacle
-from orchestrator.maintenance.eviction.moved_pods import (
+from orchestrator.maintenance.drain_rules.handling import Obstacle
+from orchestrator.maintenance.drain_rules.moved_pods import (
     AWAY,
     HASH_LABEL,
     application,
@@ -23,8 +23,8 @@ from orchestrator.maintenance.eviction.moved_pods import (
     serves,
     without_hash,
 )
-from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst, parse_exceptions
-from orchestrator.maintenance.eviction.placement import may_return
+from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst, parse_exceptions
+from orchestrator.maintenance.drain_rules.placement import may_return
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.text import shorten
 

@@ -14,18 +14,18 @@ from orchestrator.kube import rancher
 from orchestrator.kube.model import Node, Pod, Taint
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE
-from orchestrator.maintenance.eviction.moved_pods import application
+from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE
+from orchestrator.maintenance.drain_rules.moved_pods import application
 from orchestrator.maintenance.forecast.drains import unread_notes
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
     ClusterFacts,
-    Fate,
     NodeForecast,
     NodeStage,
+    PodImpact,
     Verdict,
 )
-from orchestrator.maintenance.forecast.fates import agree, job_fails, no_node, why_unpredictable, with_side_effects
+from orchestrator.maintenance.forecast.impacts import agree, job_fails, no_node, why_unpredictable, with_side_effects
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
 from orchestrator.output.text import ago
@@ -42,16 +42,16 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ())]
     loss = _Loss(lookup, lost, fenced=fenced)
     known = {pod.key: loss.without_new_pod(pod) for pod in pods}
-    removals = {key: Removal.EVICTED for key, fate in known.items() if fate is None}
-    simulations: list[dict[ApplicationKey, list[Fate]]] = []
+    removals = {key: Removal.EVICTED for key, impact in known.items() if impact is None}
+    simulations: list[dict[ApplicationKey, list[PodImpact]]] = []
     for simulation in simulate(lookup, [NodeStage(drained=tuple(nodes))], removals, budgets=False):
         simulations.append(defaultdict(list))
         for departure in simulation:
             simulations[-1][application(departure.pod)].append(loss.with_new_pod(departure))
-    found: dict[ApplicationKey, list[Fate]] = defaultdict(list, agree(simulations))
+    found: dict[ApplicationKey, list[PodImpact]] = defaultdict(list, agree(simulations))
     for pod in pods:
-        if fate := known[pod.key]:
-            found[application(pod)].append(fate)
+        if impact := known[pod.key]:
+            found[application(pod)].append(impact)
     applications = (ApplicationForecast(key, tuple(sorted(own, key=lambda f: f.name))) for key, own in found.items())
     return NodeForecast.of(nodes, applications, (*_notes(facts, lost), *unread_notes(facts)))
 
@@ -88,21 +88,25 @@ class _Loss:
             return None
         return noticed_s + max(0, (toleration.seconds if toleration else 0) or 0)
 
-    def _fate(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
+    def _impact(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
         others_serve = self._serves_elsewhere(pod)
-        fate = Fate(
+        impact = PodImpact(
             pod.key, pod.node, verdict, why, remedy, given_up_s=self._given_up_s(pod), others_serve=others_serve
         )
-        return fate if fate.given_up_s is None else with_side_effects(self._lookup, fate, pod, alone=not others_serve)
+        return (
+            impact
+            if impact.given_up_s is None
+            else with_side_effects(self._lookup, impact, pod, alone=not others_serve)
+        )
 
-    def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> Fate:
-        return replace(self._fate(pod, verdict, why, remedy), returns=True)
+    def _returning(self, pod: Pod, verdict: Verdict, why: str, remedy: str = "") -> PodImpact:
+        return replace(self._impact(pod, verdict, why, remedy), returns=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
         return any(other.ready and other.node not in self._lost for other in self._lookup.members[application(pod)])
 
-    def without_new_pod(self, pod: Pod) -> Fate | None:
-        """Return the fate of a pod that gets no new pod on another node; None if it gets one."""
+    def without_new_pod(self, pod: Pod) -> PodImpact | None:
+        """Return the impact on a pod that gets no new pod on another node; None if it gets one."""
         lookup, identity, workload = self._lookup, application(pod), self._lookup.workload(pod)
         if pod.mirror or identity.kind == "DaemonSet":
             what = "static pod" if pod.mirror else "DaemonSet pod"
@@ -111,18 +115,18 @@ class _Loss:
             why = "it is bound to the node, and restarts when the node is back"
             return self._returning(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
-            return self._fate(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
+            return self._impact(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
         together = sum(other.node in self._lost for other in lookup.members[identity])
         if rule := job_fails(lookup, pod, together, disrupted=True):
-            return self._fate(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
+            return self._impact(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
         if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):
             return self._returning(
                 pod, Verdict.DOWN, f"its volume is on {pod.node}: this pod is down until the node is back"
             )
         return None if self._fenced else self._hangs(pod)
 
-    def _hangs(self, pod: Pod) -> Fate | None:
-        """Return the fate of a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
+    def _hangs(self, pod: Pod) -> PodImpact | None:
+        """Return the impact on a pod whose new pod cannot start until the kubelet confirms that the old one is gone."""
         workload, shared = self._lookup.workload(pod), {v.claim for v in self._lookup.volumes_of(pod) if v.shared}
         reasons = {
             "a StatefulSet starts no new pod while the old one may still be running": application(pod).kind
@@ -141,13 +145,15 @@ class _Loss:
             return None
         verdict = Verdict.WAITS if self._serves_elsewhere(pod) else Verdict.DOWN
         fence = suggest.orchestrator("node lost", pod.node, "--fenced")
-        return replace(self._fate(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}"), hangs=True)
+        return replace(
+            self._impact(pod, verdict, f"stuck: {why}", f"power off the node, then run: {fence}"), hangs=True
+        )
 
-    def with_new_pod(self, departure: Departure) -> Fate:
-        """Return the fate of a pod that its controller replaces."""
+    def with_new_pod(self, departure: Departure) -> PodImpact:
+        """Return the impact on a pod that its controller replaces."""
         pod = departure.pod
         if why := why_unpredictable(self._lookup, pod, departure.unfit):
-            return self._fate(pod, Verdict.UNKNOWN, why)
+            return self._impact(pod, Verdict.UNKNOWN, why)
         if departure.unfit:
             return replace(self._returning(pod, Verdict.NEVER, *no_node(departure.unfit)), pending=True)
         gap_s = (self._given_up_s(pod) or 0.0) + (self._lookup.start_s(application(pod)) or 0.0)
@@ -155,7 +161,7 @@ class _Loss:
         known_gap_s = None if pod.manual_step else gap_s
         if self._serves_elsewhere(pod) or not pod.ready or application(pod).kind == "Job":
             return replace(
-                self._fate(pod, Verdict.MOVES, f"a new pod starts on another node {when}"), gap_s=known_gap_s
+                self._impact(pod, Verdict.MOVES, f"a new pod starts on another node {when}"), gap_s=known_gap_s
             )
         why = f"it has no Ready pod on another node; a new one starts {when}"
-        return replace(self._fate(pod, Verdict.DOWN, why), gap_s=known_gap_s)
+        return replace(self._impact(pod, Verdict.DOWN, why), gap_s=known_gap_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import replicated
-from orchestrator.maintenance.eviction.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import application
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.output.text import ago
 from orchestrator.text import names

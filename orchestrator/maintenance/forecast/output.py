@@ -9,8 +9,8 @@ from typing import Any
 
 from orchestrator.accepting import accept_flag
 from orchestrator.engine.plan import Blocked
-from orchestrator.maintenance.eviction.filters import EMPTY_DIR
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, Verdict
 from orchestrator.maintenance.forecast.node_loss import NOTICED_S
 from orchestrator.output.text import columns, count, wrapped
@@ -18,7 +18,7 @@ from orchestrator.suggest import Suggestion
 from orchestrator.text import elapsed, names
 
 #: How many workloads an error lists, and how many a hint accepts by name.
-_MOST_LISTED, _MOST_ACCEPTED = 10, 5
+_MAX_LISTED, _MAX_ACCEPTED = 10, 5
 #: The minimum width of the column of reasons.
 _REASON = 32
 #: Event -> the verb in the first line, and the noun in the last.
@@ -36,19 +36,19 @@ _MAX_ROWS = 8
 
 def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
     """Return the reason for the verdict, and any further reasons why a drain refuses the workload's pods."""
-    fate = application.fate
+    impact = application.impact
     more = [
-        r.text for r in application.refusals if r.flag and not (r.flag == "--force" and fate.verdict is Verdict.LOST)
+        r.text for r in application.refusals if r.flag and not (r.flag == "--force" and impact.verdict is Verdict.LOST)
     ]
-    if EMPTY_DIR.text in more and (application.data_paths or fate.scratch_paths):
+    if EMPTY_DIR.text in more and (application.data_paths or impact.scratch_paths):
         more.remove(EMPTY_DIR.text)
-    if fate.scratch_paths and not brief:
-        more.append(f"scratch space in emptyDir: {', '.join(fate.scratch_paths)}")
+    if impact.scratch_paths and not brief:
+        more.append(f"scratch space in emptyDir: {', '.join(impact.scratch_paths)}")
     return "; ".join([application.why, *more])
 
 
 def _is_fine(each: ApplicationForecast) -> bool:
-    return each.fate.routine and each.fate.is_harmless and each.is_evictable and not each.has_side_effects
+    return each.impact.routine and each.impact.is_harmless and each.is_evictable and not each.has_side_effects
 
 
 def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> list[str]:
@@ -62,10 +62,10 @@ def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> 
 
 def _accept_flags(stopping: Sequence[ApplicationForecast]) -> list[str]:
     """Return the flags that accept these workloads: by name, or by verdict if there are many."""
-    if len(stopping) <= _MOST_ACCEPTED:
+    if len(stopping) <= _MAX_ACCEPTED:
         workloads = ",".join(dict.fromkeys(each.name for each in stopping))
         return [accept_flag(AT_RISK, workloads)] if workloads else []
-    verdicts = {fate.stops for each in stopping for fate in each.fates if fate.stops}
+    verdicts = {impact.stops for each in stopping for impact in each.impacts if impact.stops}
     return sorted(accept_flag(AT_RISK, verdict.shown.replace(" ", "-")) for verdict in verdicts)
 
 
@@ -73,20 +73,20 @@ def _remedies(applications: Sequence[ApplicationForecast]) -> list[str]:
     """Return each hint once, with the workloads that it applies to."""
     found: dict[str, list[str]] = defaultdict(list)
     for each in applications:
-        if each.fate.remedy:
-            found[each.fate.remedy].append(each.name)
-    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MOST_LISTED]
+        if each.impact.remedy:
+            found[each.impact.remedy].append(each.name)
+    return [f"{names(whose, 2)}: {remedy}" for remedy, whose in found.items()][:_MAX_LISTED]
 
 
 def blocked(forecast: NodeForecast) -> Blocked:
     """Return the refusal of a command that would hang, leave a workload down, or lose data."""
     stopping = [each for each in forecast.applications if each.stops]
-    verdicts = {fate.stops for each in stopping for fate in each.fates}
+    verdicts = {impact.stops for each in stopping for impact in each.impacts}
     at_risk = f"{count(len(stopping), 'workload')} {'is' if len(stopping) == 1 else 'are'} at risk"
     lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
-    lines += [f"  {each.name} ({each.fate.verdict.shown}): {each.fate.why}" for each in stopping[:_MOST_LISTED]]
-    if len(stopping) > _MOST_LISTED:
-        lines.append(f"  and {len(stopping) - _MOST_LISTED} more")
+    lines += [f"  {each.name} ({each.impact.verdict.shown}): {each.impact.why}" for each in stopping[:_MAX_LISTED]]
+    if len(stopping) > _MAX_LISTED:
+        lines.append(f"  and {len(stopping) - _MAX_LISTED} more")
     risks = {Verdict.NEVER: "the drain may hang or leave pods down", Verdict.LOST: "data is lost"}
     effect = ", and ".join(risk for verdict, risk in risks.items() if verdict in verdicts)
     hints = [*_remedies(stopping), f"--accept starts anyway, but {effect}"]
@@ -107,12 +107,14 @@ def text(
 
     `command` would carry out what was forecast.
     """
-    ordered = sorted(forecast.applications, key=lambda each: (each.impact != Verdict.LOST.shown, each.fate.is_harmless))
+    ordered = sorted(
+        forecast.applications, key=lambda each: (each.label != Verdict.LOST.shown, each.impact.is_harmless)
+    )
     brief = not pods and len(ordered) > _MAX_ROWS
     fine = [each for each in ordered if brief and _is_fine(each)]
     listed = [each for each in ordered if not (brief and _is_fine(each))]
-    counts = Counter(each.impact for each in ordered)
-    summary = ", ".join(f"{number} {_COUNTED.get(impact, impact)}" for impact, number in counts.items())
+    counts = Counter(each.label for each in ordered)
+    summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
     parts = [
         _lines(f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}", 2, width),
@@ -146,9 +148,9 @@ def _lines(text: str, indent: int, width: int | None) -> list[str]:
 
 def _rows(listed: Sequence[ApplicationForecast], *, pods: bool, brief: bool) -> Iterator[tuple[str, str, str, str]]:
     for each in listed:
-        yield each.impact, each.name, str(len(each.fates)), _why(each, brief=brief)
-        for fate in each.fates if pods else ():
-            yield f"  {fate.impact}", f"  {fate.name.partition('/')[2]}", "", f"on {fate.node}: {fate.why}"
+        yield each.label, each.name, str(len(each.impacts)), _why(each, brief=brief)
+        for impact in each.impacts if pods else ():
+            yield f"  {impact.label}", f"  {impact.name.partition('/')[2]}", "", f"on {impact.node}: {impact.why}"
 
 
 def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -> list[str]:
@@ -169,11 +171,11 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     """Return what happens when, if nobody intervenes."""
     evicted: dict[float, dict[str, None]] = defaultdict(dict)
     for each in forecast.applications:
-        for fate in each.fates:
-            if fate.given_up_s is not None:
-                evicted[fate.given_up_s][each.name] = None
-    stuck = [each.name for each in forecast.applications if any(fate.hangs for fate in each.fates)]
-    returning = [each.name for each in forecast.applications if any(fate.returns for fate in each.fates)]
+        for impact in each.impacts:
+            if impact.given_up_s is not None:
+                evicted[impact.given_up_s][each.name] = None
+    stuck = [each.name for each in forecast.applications if any(impact.hangs for impact in each.impacts)]
+    returning = [each.name for each in forecast.applications if any(impact.returns for impact in each.impacts)]
     rows = [
         ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
         (elapsed(NOTICED_S), "the pods are marked not Ready and removed from their Services"),
@@ -201,19 +203,19 @@ def document(forecast: NodeForecast, event: str) -> dict[str, Any]:
 
 
 def _application(each: ApplicationForecast) -> dict[str, Any]:
-    fate = each.fate
+    impact = each.impact
     return {
         "namespace": each.identity.namespace,
         "kind": each.identity.kind,
         "name": each.identity.name,
-        "verdict": fate.verdict.value,
+        "verdict": impact.verdict.value,
         "why": _why(each),
-        "remedy": fate.remedy or None,
-        "gapSeconds": fate.gap_s,
-        "rounds": fate.rounds or None,
+        "remedy": impact.remedy or None,
+        "gapSeconds": impact.gap_s,
+        "rounds": impact.rounds or None,
         "stops": each.stops or bool(each.refusals),
         "flags": list(each.flags),
-        "degraded": fate.is_degraded,
+        "degraded": impact.is_degraded,
         "dataPaths": list(each.data_paths),
         "changesRevision": each.changes_revision,
         "dropsRequests": each.drops_requests,
@@ -228,6 +230,6 @@ def _application(each: ApplicationForecast) -> dict[str, Any]:
                 "hangs": f.hangs,
                 "returns": f.returns,
             }
-            for f in each.fates
+            for f in each.impacts
         ],
     }

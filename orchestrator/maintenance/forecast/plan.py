@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from orchestrator.engine.plan import Plan, StepParams, Wave
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast.facts import NodeStage
 
 #: The steps by which a node joins and leaves. Their names never change, and their modules are slow to import.

@@ -13,7 +13,7 @@ from typing import TypeVar
 from orchestrator.kube.admission import RefusedBy
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey, Owners, of_daemon_set, replicated
-from orchestrator.maintenance.eviction.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import application
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import SENTENCE

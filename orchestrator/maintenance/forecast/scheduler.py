@@ -17,7 +17,7 @@ from functools import partial
 from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import PodTerm, Spread
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.eviction.placement import CORDON, REPELLING
+from orchestrator.maintenance.drain_rules.placement import CORDON, REPELLING
 from orchestrator.maintenance.forecast.lookup import Lookup, PodGroup, Tally
 
 #: Why a node cannot run a pod.

@@ -16,14 +16,14 @@ from enum import Enum, auto
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import application
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, Scheduler, Unfit
 
 #: About this many evictions are simulated in total, so large drains get fewer simulations.
 _EVICTIONS = 2000
-_LEAST_SIMULATIONS, _MOST_SIMULATIONS = 2, 24
+_MIN_SIMULATIONS, _MAX_SIMULATIONS = 2, 24
 #: The suffix in the name of a node that replaces another.
 _NEW = " (new)"
 
@@ -89,9 +89,9 @@ def simulate(
     lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, budgets: bool
 ) -> Iterator[list[Departure]]:
     """Yield the departures of each simulation. `removals` is by pod key. With `budgets`, PDBs are respected."""
-    simulations = min(_MOST_SIMULATIONS, max(_LEAST_SIMULATIONS, _EVICTIONS // max(1, len(removals))))
-    if simulations > _LEAST_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
-        simulations = _LEAST_SIMULATIONS
+    simulations = min(_MAX_SIMULATIONS, max(_MIN_SIMULATIONS, _EVICTIONS // max(1, len(removals))))
+    if simulations > _MIN_SIMULATIONS and _fit_in_any_order(lookup, stages, removals):
+        simulations = _MIN_SIMULATIONS
     for number in range(simulations):
         yield _Simulation(lookup, stages, removals, number, budgets=budgets).run()
 

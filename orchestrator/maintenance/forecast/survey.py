@@ -29,10 +29,16 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.recent import NODES, RecentReads
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
-from orchestrator.maintenance.eviction.handling import Handling
-from orchestrator.maintenance.eviction.interrupts import serves_volumes
-from orchestrator.maintenance.eviction.moved_pods import HASH_LABEL, application, record_of_move, replica_set_of, serves
-from orchestrator.maintenance.eviction.params import DrainParams, MoveFirst
+from orchestrator.maintenance.drain_rules.handling import Handling
+from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
+from orchestrator.maintenance.drain_rules.moved_pods import (
+    HASH_LABEL,
+    application,
+    record_of_move,
+    replica_set_of,
+    serves,
+)
+from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast import drains, replacements
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -42,7 +48,7 @@ from orchestrator.maintenance.forecast.plan import stages_of
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast
 
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
-MOST_CHECKED = 200
+MAX_CHECKED = 200
 #: The number of concurrent reads. Each needs a connection of its own.
 _AT_ONCE = 4
 
@@ -235,7 +241,7 @@ def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:
 
 
 def _refusals(
-    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], most: int | None = MOST_CHECKED
+    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], most: int | None = MAX_CHECKED
 ) -> dict[ApplicationKey, Refusal]:
     """Check one pod of each workload, for the `most` smallest ones; None for all."""
     members: dict[ApplicationKey, list[Pod]] = defaultdict(list)

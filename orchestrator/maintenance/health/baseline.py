@@ -19,7 +19,7 @@ from orchestrator.maintenance.health.reachability import KubeletReach, PodReach
 #: Clients of a restarted API server watch again within this time.
 WATCHES_RETURN_S = 75.0
 #: For how many workloads a health check explains why pods are missing.
-MOST_EXPLAINED = 5
+MAX_EXPLAINED = 5
 
 
 class Baseline(StepFacts, frozen=True, kw_only=True):
@@ -88,7 +88,7 @@ def ready_pods(reader: ClusterReader) -> dict[str, tuple[int, int, str]]:
     owners = replicated_workloads(reader.workloads())
     # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
     short = [key for key, w in owners.items() if w.kind != "Deployment" and w.wanted and w.ready < w.wanted]
-    whys = {key: why_short(reader, owners[key]) for key in short[:MOST_EXPLAINED]}
+    whys = {key: why_short(reader, owners[key]) for key in short[:MAX_EXPLAINED]}
     return {key: (w.ready, w.ready if w.wanted is None else w.wanted, whys.get(key, "")) for key, w in owners.items()}
 
 

@@ -17,9 +17,9 @@ from orchestrator.engine.actions import Tools
 from orchestrator.engine.parallel import run_all
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.checks.model import HealthCheck
-from orchestrator.maintenance.checks.watch import CheckWatch
 from orchestrator.maintenance.components.static_pods import outdated_static_pods
+from orchestrator.maintenance.custom_checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.watch import CheckWatch
 from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members

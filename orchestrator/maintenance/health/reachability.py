@@ -30,7 +30,7 @@ Endpoints = Mapping[str, tuple[tuple[str, int], ...]]
 
 #: The most workloads to probe on a node, and the most endpoints of each: some pods declare 1,000 ports, and a control
 #: plane node probes for 32 nodes at the same time.
-MOST_APPLICATIONS, MOST_ENDPOINTS = 8, 2
+MAX_APPLICATIONS, MAX_ENDPOINTS = 8, 2
 #: How many other nodes with pods are enough for a comparison, and among how many nodes they are looked for.
 OTHER_NODES, NODES = 3, 10
 #: Source: the kubelet's `port`. If it is another port, the error has it.
@@ -162,5 +162,5 @@ def _endpoints(pods: Iterable[Pod]) -> Endpoints:
     for pod in sorted(asked, key=lambda pod: (not pod.controller or pod.controller.kind != "DaemonSet", pod.key)):
         owner = pod.controller
         application = f"{owner.kind} {pod.namespace}/{owner.name}" if owner else f"Pod {pod.key}"
-        found.setdefault(application, pod.endpoints[:MOST_ENDPOINTS])
-    return dict(islice(found.items(), MOST_APPLICATIONS))
+        found.setdefault(application, pod.endpoints[:MAX_ENDPOINTS])
+    return dict(islice(found.items(), MAX_APPLICATIONS))

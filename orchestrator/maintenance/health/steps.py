@@ -23,15 +23,15 @@ from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
-from orchestrator.maintenance.checks.model import HealthCheck, OldProblems, check_names
-from orchestrator.maintenance.checks.watch import CheckWatch
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
     recovery_commands,
 )
-from orchestrator.maintenance.eviction.filters import PodAction
-from orchestrator.maintenance.eviction.judging import judge_pods
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.custom_checks.model import HealthCheck, OldProblems, check_names
+from orchestrator.maintenance.custom_checks.watch import CheckWatch
+from orchestrator.maintenance.drain_rules.filters import PodAction
+from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline, waiting_text
 from orchestrator.maintenance.health.conditions import (
@@ -57,7 +57,7 @@ PAUSE_S = 1.0
 #: Even a workload that its owner has changed gets this long to become Ready before the next drain.
 EXCUSE_AFTER_S = 120.0
 #: How many problems a message lists.
-MOST_PROBLEMS = 5
+MAX_PROBLEMS = 5
 _ABOUT_THE_NODE = ("daemons", "kubelet", "pods")
 KUBELETS_UNASKED = "cannot check that the API server reaches kubelets without permission to `get nodes/proxy`"
 
@@ -240,9 +240,9 @@ class HealthGate(Wait):
             # A problem from before the run counts again once an earlier step has seen it resolved.
             resolved = {key for each in previous.values() for key in each.get("old_problems", {}).get("resolved", ())}
             problems += [text for key, text in remaining.items() if key in resolved]
-            known += list(remaining.values())[:MOST_PROBLEMS]
+            known += list(remaining.values())[:MAX_PROBLEMS]
         if problems:
-            return Needed("; ".join(problems[:MOST_PROBLEMS]), again=lasts_s > 0)
+            return Needed("; ".join(problems[:MAX_PROBLEMS]), again=lasts_s > 0)
         if facts.well_s < lasts_s:
             return Needed(f"healthy for {elapsed(facts.well_s)} of {elapsed(lasts_s)}", again=True)
         healthy = f"healthy for {elapsed(facts.well_s)}" if lasts_s else "healthy"
@@ -264,11 +264,11 @@ class HealthGate(Wait):
                 with self._mutex:
                     self._healthy_since[step.id] = self.clock.now() - lasts_s
                 return
-            run.emit("gate.waiting", why="; ".join(problems[:MOST_PROBLEMS]))
+            run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
             wrong = self.probe(writer, step).wrong
         if lasts_s:
-            why = "; ".join(problems[:MOST_PROBLEMS])
+            why = "; ".join(problems[:MAX_PROBLEMS])
             raise GoalNotReached(
                 f"{step.node}: not healthy after {elapsed(step.timeout_s or 0)}: {why}\n"
                 + describe_static_pods(writer, step.node),

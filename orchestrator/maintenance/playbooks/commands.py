@@ -39,7 +39,7 @@ _ARGUMENT_WINS = frozenset(
 #: Keys of arguments that have been renamed.
 _OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}
 #: The most names that an error lists.
-_MOST_NAMES = 40
+_MAX_NAMES = 40
 
 
 def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
@@ -147,4 +147,4 @@ def argument_names(parameter: Any) -> tuple[str, ...]:
 
 
 def _near(name: str, known: list[str]) -> str:
-    return near(name, known) or f"; use one of: {names(sorted(known), _MOST_NAMES)}"
+    return near(name, known) or f"; use one of: {names(sorted(known), _MAX_NAMES)}"

@@ -17,8 +17,8 @@ import yaml
 from orchestrator.cluster.user_commands import VARIABLE_PREFIX
 from orchestrator.engine.window import check as check_window
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.checks import settings as roll
-from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.playbooks.elsewhere import elsewhere, foreign_variables
 from orchestrator.maintenance.playbooks.shell_variables import SHELL_FLAGS, is_one_variable, with_references
 from orchestrator.yaml_file import Mistake, compose, is_blank, misplaced_variables, near
@@ -31,7 +31,7 @@ _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 #: The names that variables can have.
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 #: Limits in bytes, for one value and for all variables. Linux allows 128 KiB for one argument or variable.
-MOST_VALUE_BYTES, MOST_VARIABLES_BYTES = 120_000, 400_000
+MAX_VALUE_BYTES, MAX_VARIABLES_BYTES = 120_000, 400_000
 #: Replaces a value that is past a limit.
 _REFUSED = "..."
 
@@ -133,16 +133,16 @@ class _Reader:
             if not value:
                 self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
                 value = f"${{{name}}}"  # the steps that use it are not refused for the same reason
-            had_room = total <= MOST_VARIABLES_BYTES
+            had_room = total <= MAX_VARIABLES_BYTES
             total += _size(f"{VARIABLE_PREFIX}{name}={value}")
-            if had_room and total > MOST_VARIABLES_BYTES:
-                self._report(node, f"the variables are larger than {MOST_VARIABLES_BYTES // 1000} kB in total")
+            if had_room and total > MAX_VARIABLES_BYTES:
+                self._report(node, f"the variables are larger than {MAX_VARIABLES_BYTES // 1000} kB in total")
             self._variables[name] = value if had_room else _REFUSED
 
     def _limited(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
         """Return a value if it can be passed to a program. `added_bytes` is what its variables will add."""
-        if _size(text) + added_bytes > MOST_VALUE_BYTES:
-            self._report(node, f"the value is larger than {MOST_VALUE_BYTES // 1000} kB: put it in a file instead")
+        if _size(text) + added_bytes > MAX_VALUE_BYTES:
+            self._report(node, f"the value is larger than {MAX_VALUE_BYTES // 1000} kB: put it in a file instead")
         elif "\0" in text:
             self._report(node, "the value contains a NUL character")
         else:

@@ -19,7 +19,7 @@ _POLICY = "default-src 'none'; style-src 'unsafe-inline'"
 OPEN_NODES = 10
 _EXPANDED_STATES = ("failed", "stopped", "running")
 #: Narrower bars would be invisible.
-_LEAST_PERCENT = 0.4
+_MIN_PERCENT = 0.4
 
 
 def render(run: RunDetails) -> str:
@@ -87,9 +87,9 @@ def _end(step: RunStep) -> float:
 
 def _bar(step: RunStep, whole_s: float) -> str:
     """Return the bar of a step. A step without an end reaches to the end of the line."""
-    start = min(100 - _LEAST_PERCENT, 100 * (step.start_s or 0.0) / whole_s)
+    start = min(100 - _MIN_PERCENT, 100 * (step.start_s or 0.0) / whole_s)
     end = 100.0 if step.took_s is None else min(100.0, 100 * _end(step) / whole_s)
-    width = max(_LEAST_PERCENT, end - start)
+    width = max(_MIN_PERCENT, end - start)
     took = "" if step.took_s is None else f", {words.span(step.took_s)}"
     title = escape(f"{words.step_name(step)}: {step.state}{took}")
     return f'<i class="{step.state}" style="left:{start:.2f}%;width:{width:.2f}%" title="{title}"></i>'

@@ -9,10 +9,10 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.journal import Contents
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.checks import preflight
-from orchestrator.maintenance.checks.ask import first_results
-from orchestrator.maintenance.checks.model import check_names
-from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.custom_checks import preflight
+from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.model import check_names
+from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.rolling.safeguards import Safeguards
 from orchestrator.maintenance.verification.earlier_runs import broken_since

@@ -9,15 +9,15 @@ from typing import Any
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
-from orchestrator.maintenance.checks.settings import RollSettings
+from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain.plan import await_interrupted, empty_node
-from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health.conditions import CUSTOM
 from orchestrator.maintenance.health.steps import HealthGate, NoteBaseline
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
-from orchestrator.maintenance.rolling.machines import NO_MACHINES, Machines
+from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
 from orchestrator.maintenance.rolling.volume_steps import DETACH_S, VOLUMES_ATTACHED, AwaitDetach
 from orchestrator.maintenance.verification.soak_steps import Soak

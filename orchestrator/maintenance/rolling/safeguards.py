@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from orchestrator.engine.plan import Plan
-from orchestrator.maintenance.checks.model import HealthCheck, check_names
-from orchestrator.maintenance.checks.preflight import BROKEN_SINCE_EARLIER_RUN, STORAGE_DEGRADED, UNAVAILABLE
-from orchestrator.maintenance.eviction.balancer_steps import LeaveBalancers
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.custom_checks.model import HealthCheck, check_names
+from orchestrator.maintenance.custom_checks.preflight import BROKEN_SINCE_EARLIER_RUN, STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.rolling.volume_steps import VOLUMES_ATTACHED

@@ -11,8 +11,8 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import Refused
-from orchestrator.maintenance.checks.model import CheckResult
-from orchestrator.maintenance.checks.preflight import BROKEN_SINCE_EARLIER_RUN
+from orchestrator.maintenance.custom_checks.model import CheckResult
+from orchestrator.maintenance.custom_checks.preflight import BROKEN_SINCE_EARLIER_RUN
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.engine.plan import Previous, StepFacts, recorded
-from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.probe.facts import ProbeResult
 from orchestrator.maintenance.verification.facts import ClusterHealth
 

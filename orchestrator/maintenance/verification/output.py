@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import read_facts, recorded
-from orchestrator.maintenance.checks.model import check_names
+from orchestrator.maintenance.custom_checks.model import check_names
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe

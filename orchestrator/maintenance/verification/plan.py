@@ -10,9 +10,9 @@ import msgspec
 
 from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.features import Verification
-from orchestrator.maintenance.checks.model import HealthCheck
-from orchestrator.maintenance.eviction.balancer_steps import RejoinBalancers
-from orchestrator.maintenance.eviction.cordon_steps import RestoreCordonState
+from orchestrator.maintenance.custom_checks.model import HealthCheck
+from orchestrator.maintenance.drain_rules.balancer_steps import RejoinBalancers
+from orchestrator.maintenance.drain_rules.cordon_steps import RestoreCordonState
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.probe.prober import SAMPLE_SIZE
 from orchestrator.maintenance.verification.notes import RunBaseline

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.kube.model import Pod
-from orchestrator.maintenance.checks.model import CheckResult
+from orchestrator.maintenance.custom_checks.model import CheckResult
 from orchestrator.maintenance.verification.facts import ClusterHealth, cluster_health
 
 

@@ -11,8 +11,8 @@ from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, Needed, Previous, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.checks.ask import first_results
-from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.health.excuses import FirstRevisions
 from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of

@@ -11,10 +11,10 @@ from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.checks.ask import ask_all
+from orchestrator.maintenance.custom_checks.ask import ask_all
 from orchestrator.maintenance.health.baseline import waiting_text
 from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in
-from orchestrator.maintenance.health.steps import MOST_PROBLEMS
+from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_objects, probe_owner
 from orchestrator.maintenance.probe.facts import BASIC_CHECKS, START, ProbeResult, required_checks, why_limited
 from orchestrator.maintenance.probe.prober import START_S, Prober, may_be_blocked_by_policy
@@ -146,7 +146,7 @@ class Verifier:
         except OrchestratorError as err:
             problems = [Regression("", text) for text in waiting_text(err)]
         if problems:
-            self._run.emit("gate.waiting", why="; ".join(each.text for each in problems[:MOST_PROBLEMS]))
+            self._run.emit("gate.waiting", why="; ".join(each.text for each in problems[:MAX_PROBLEMS]))
         return problems
 
     def wait_until_healthy(self, check: Callable[[], list[Regression]]) -> None:
@@ -168,11 +168,11 @@ class Verifier:
 
     def failure(self, headline: str, problems: Sequence[Regression]) -> GoalNotReached:
         """Return the error that stops the run."""
-        lines = [f"{headline}:", *(f"  {each.text}" for each in problems[:MOST_PROBLEMS])]
-        if len(problems) > MOST_PROBLEMS:
-            lines.append(f"  and {len(problems) - MOST_PROBLEMS} more")
+        lines = [f"{headline}:", *(f"  {each.text}" for each in problems[:MAX_PROBLEMS])]
+        if len(problems) > MAX_PROBLEMS:
+            lines.append(f"  and {len(problems) - MAX_PROBLEMS} more")
         remedy = "fix that, then resume the run"
-        if subjects := dict.fromkeys(each.subject for each in problems[:MOST_PROBLEMS] if each.subject):
+        if subjects := dict.fromkeys(each.subject for each in problems[:MAX_PROBLEMS] if each.subject):
             flags = [word for subject in subjects for word in ("--accept", f"{UNHEALTHY}={subject}")]
             remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run, *flags)}"
         return GoalNotReached("\n".join(lines), remedy=remedy)

@@ -9,7 +9,7 @@ from lab.installation import CHECKOUT
 from orchestrator.cli import settings_file
 from orchestrator.cli.main import main
 from orchestrator.errors import BadUsage
-from orchestrator.yaml_file import MOST_BYTES
+from orchestrator.yaml_file import MAX_BYTES
 
 WHOLE = """\
 # how production is backed up
@@ -192,7 +192,7 @@ def test_world_writable_file_is_refused(file):
 def test_missing_oversized_or_binary_file_is_refused(file, tmp_path):
     assert "read" in refused(tmp_path / "missing.yaml")
     assert "read" in refused(tmp_path)
-    assert "larger than" in refused(file("#" * (MOST_BYTES + 1)))
+    assert "larger than" in refused(file("#" * (MAX_BYTES + 1)))
     binary = file("")
     binary.write_bytes(b"\xff\xfe\x00")
     assert "UTF-16" in refused(binary)

@@ -10,7 +10,7 @@ from orchestrator.kube.model import NodeCondition, Pod
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.forecast import node_loss
-from orchestrator.maintenance.system.readiness import host_findings
+from orchestrator.maintenance.host_updates.readiness import host_findings
 from tests.fakes import manifests as m
 from tests.fakes.situations import node
 

@@ -5,8 +5,8 @@ import yaml
 from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as some
 
-from orchestrator.maintenance.manifests.files import as_file
-from orchestrator.maintenance.manifests.read_manifests import read_documents
+from orchestrator.maintenance.exports.files import as_file
+from orchestrator.maintenance.exports.read_manifests import read_documents
 from orchestrator.output.manifests import as_json, as_yaml
 from tests.fakes.matrix import examples
 

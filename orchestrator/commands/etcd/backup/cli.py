@@ -34,12 +34,12 @@ from orchestrator.engine import runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BackupError, OrchestratorError
 from orchestrator.kube.durations import duration
+from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, open_verified
 from orchestrator.maintenance.backups.repository import verify as verify_copies
-from orchestrator.maintenance.snapshots import contents
-from orchestrator.maintenance.storage import retention
+from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.operations import RunOutcome
 from orchestrator.text import elapsed
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from orchestrator.cli.metrics_file import series_in
-from orchestrator.maintenance.storage.destinations.base import atomic_path
+from orchestrator.maintenance.backup_store.destinations.base import atomic_path
 from orchestrator.output import prometheus
 from orchestrator.output.prometheus import escaped, gauge
 

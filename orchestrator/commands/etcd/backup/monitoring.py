@@ -12,12 +12,12 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine import journal, runs
 from orchestrator.errors import ApiError, BackupError, HostError, OrchestratorError, StoreError
+from orchestrator.maintenance.backup_store.catalogue import Catalogue
+from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backup_store.retention import format_age
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND
 from orchestrator.maintenance.backups.steps import CheckComplete, StoreSnapshot, known_problem
-from orchestrator.maintenance.storage.catalogue import Catalogue
-from orchestrator.maintenance.storage.records import Record
-from orchestrator.maintenance.storage.retention import format_age
 from orchestrator.text import elapsed
 
 T = TypeVar("T")

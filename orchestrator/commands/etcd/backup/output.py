@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from orchestrator import suggest
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.commands.etcd.contents.output import compaction
+from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backup_store.destinations.url import subdirectory
+from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backup_store.retention import RetentionResult
+from orchestrator.maintenance.backup_store.schema import UnreadableShape
 from orchestrator.maintenance.backups.repository import Copy, default_directory
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
-from orchestrator.maintenance.storage.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.storage.destinations.url import subdirectory
-from orchestrator.maintenance.storage.records import Record
-from orchestrator.maintenance.storage.retention import RetentionResult
-from orchestrator.maintenance.storage.schema import UnreadableShape
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import ago, bullets, columns, count

@@ -20,8 +20,8 @@ from orchestrator.maintenance.backups.offline_etcd import read_status
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
 from orchestrator.maintenance.etcd import queries
 from orchestrator.maintenance.etcd.hosts import Etcd
-from orchestrator.maintenance.snapshots import diff as differ
-from orchestrator.maintenance.snapshots.diff import Live
+from orchestrator.maintenance.snapshot_format import diff as differ
+from orchestrator.maintenance.snapshot_format.diff import Live
 from orchestrator.operations import App
 
 Before = Annotated[str, typer.Argument(metavar="BEFORE", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")]
@@ -66,7 +66,7 @@ def diff(
         )
     app = application(common, patience_s=PATIENCE_S)
     repository = Repository(app, source or (), identities=identity or ())
-    most = None if everything or not common.output.for_people else report.MOST
+    most = None if everything or not common.output.for_people else report.MAX_ROWS
     wanted = report.ChangeFilter(namespace, kind, everything, most)
     with contextlib.ExitStack() as stack:
         one = stack.enter_context(open_verified(repository, before))

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestrator.maintenance.snapshots.contents import Key, Kind, ObjectCounts
-from orchestrator.maintenance.snapshots.diff import Change
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.maintenance.snapshot_format.contents import Key, Kind, ObjectCounts
+from orchestrator.maintenance.snapshot_format.diff import Change
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output import API_VERSION
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, Shape
@@ -15,7 +15,7 @@ from orchestrator.output.text import bullets, columns, count, wrapped
 from orchestrator.text import names
 
 #: The maximum number of rows in a table.
-MOST = 100
+MAX_ROWS = 100
 
 
 # ---- contents -------------------------------------------------------------------------------------------------
@@ -182,7 +182,7 @@ class ChangeFilter:
     namespace: str = ""  # "" for any
     kind: str = ""  # `Pod`, `pods` or `widgets.example.com`, in any case; "" for any
     routine: bool = False  # show routine changes, too
-    most: int | None = MOST  # the most changes in the list; None for all
+    most: int | None = MAX_ROWS  # the most changes in the list; None for all
 
     def matches(self, key: Key) -> bool:
         kinds = {name.lower() for name in (key.kind, key.resource, f"{key.resource}.{key.group}")}

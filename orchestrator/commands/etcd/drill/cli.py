@@ -32,8 +32,8 @@ from orchestrator.commands.etcd.drill.extract import parse_reference
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import Repository
-from orchestrator.maintenance.manifests.files import ARCHIVE
-from orchestrator.maintenance.manifests.write_objects import open_new_export, write_objects
+from orchestrator.maintenance.exports.files import ARCHIVE
+from orchestrator.maintenance.exports.write_objects import open_new_export, write_objects
 from orchestrator.output import manifests
 
 

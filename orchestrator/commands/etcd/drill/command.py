@@ -12,15 +12,15 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine.host import Host
 from orchestrator.errors import BackupError
+from orchestrator.maintenance.backup_store.records import Drill
 from orchestrator.maintenance.backups.drill import results
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, expected_keys
 from orchestrator.maintenance.backups.drill.results import summary
 from orchestrator.maintenance.backups.drill.schema import DrillResult
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
-from orchestrator.maintenance.snapshots import contents
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
-from orchestrator.maintenance.storage.records import Drill
+from orchestrator.maintenance.snapshot_format import contents
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.shell import script
 
 #: Reads all objects, so that each is decrypted and decoded. The first object of a kind comes with the number of others.

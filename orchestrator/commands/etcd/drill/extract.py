@@ -17,8 +17,8 @@ from orchestrator.kube.manifests import applicable, created_again, in_order
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.results import KEYS, check_decryption, check_programs, describe_failure
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
-from orchestrator.maintenance.snapshots.contents import ROOT, Key, parse_key
-from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.maintenance.snapshot_format.contents import ROOT, Key, parse_key
+from orchestrator.maintenance.snapshot_format.snapshot import entries
 from orchestrator.shell import script
 from orchestrator.text import names
 
@@ -100,7 +100,7 @@ def _not_found(copy: VerifiedSnapshot, wanted: ObjectRef, similar: SimilarObject
 # ---- objects and answers --------------------------------------------------------------------------------------
 
 #: The number of similar objects in an error.
-_MOST = 5
+_MAX_SUGGESTIONS = 5
 #: The number of names that are compared with a misspelled name.
 _COMPARED = 20_000
 _KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
@@ -164,12 +164,12 @@ def find_similar(keys: Iterable[Key], wanted: ObjectRef) -> SimilarObjects:
         text = ObjectRef(key.kind, key.namespace, key.name).text
         if key.name == wanted.name:
             exists = exists or key.namespace == wanted.namespace
-            if len(same[same_kind]) < _MOST:
+            if len(same[same_kind]) < _MAX_SUGGESTIONS:
                 same[same_kind].append(text)
         elif key.namespace == wanted.namespace and len(others[same_kind]) < _COMPARED:
             others[same_kind].setdefault(key.name, text)
     known = bool(same[True] or others[True])
-    close = difflib.get_close_matches(wanted.name, others[known], _MOST)
+    close = difflib.get_close_matches(wanted.name, others[known], _MAX_SUGGESTIONS)
     return SimilarObjects(exists, tuple(same[known] or same[False]), tuple(others[known][name] for name in close))
 
 
@@ -201,7 +201,9 @@ def parse_object(answer: str, wanted: ObjectRef, where: str) -> dict[str, Any] |
         return ObjectRef(wanted.kind if no_namespace else resource, wanted.namespace, wanted.name)
     if _NO_KIND.search(error):
         kinds, kind = [line.split()[0] for line in parts["served"][0].text.splitlines()], wanted.kind.lower()
-        close = [k for k in kinds if k.startswith(kind)][:_MOST] or difflib.get_close_matches(kind, kinds, _MOST)
+        close = [k for k in kinds if k.startswith(kind)][:_MAX_SUGGESTIONS] or difflib.get_close_matches(
+            kind, kinds, _MAX_SUGGESTIONS
+        )
         all_kinds = f"to list all kinds: {suggest.orchestrator('etcd verify SNAPSHOT --deep')}"
         raise BadUsage(
             f"the snapshot has no kind {wanted.kind!r}",

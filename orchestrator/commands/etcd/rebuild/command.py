@@ -26,6 +26,9 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage, OrchestratorError, Refused, SnapshotInvalid
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
+from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
@@ -34,10 +37,7 @@ from orchestrator.maintenance.backups.repository import Repository, default_dire
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.etcd import restore_tool
-from orchestrator.maintenance.snapshots.snapshot import Snapshot, examine
-from orchestrator.maintenance.storage import records
-from orchestrator.maintenance.storage.encryption import decrypt_to_memory
-from orchestrator.maintenance.storage.records import Record
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
 from orchestrator.output.text import count
 
 _OTHER_CA = (

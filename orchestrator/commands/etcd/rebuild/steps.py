@@ -17,6 +17,7 @@ from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts
 from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import SIGNED, NewMember
@@ -25,7 +26,6 @@ from orchestrator.maintenance.components.static_pod_steps import (
     HostParams,
     ScriptStep,
 )
-from orchestrator.maintenance.storage.encryption import decrypt_to_memory
 from orchestrator.shell import script
 
 SEND_S = 1800.0

@@ -20,11 +20,11 @@ from orchestrator.commands.etcd.restore.plan import (
 from orchestrator.commands.etcd.steps import DisarmAlarms
 from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step
 from orchestrator.errors import Refused
+from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.components.static_pod_steps import SERVERS
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.rolling.steps import TidyHost
-from orchestrator.maintenance.storage.records import RecordedHost
 
 KIND = "replace-member"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.

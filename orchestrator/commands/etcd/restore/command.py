@@ -41,6 +41,8 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory, open_verified
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, recorded_hosts
@@ -56,10 +58,8 @@ from orchestrator.maintenance.etcd.hosts import (
     refuse_services,
 )
 from orchestrator.maintenance.etcd.members import is_corrupt, quorum, serves
-from orchestrator.maintenance.snapshots.contents import kubeadm_configuration
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
-from orchestrator.maintenance.storage import records
-from orchestrator.maintenance.storage.records import Record
+from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 
 #: Added to the live revision if it is known, to cover what clients have seen since it was read.
 MARGIN = 1_000_000

@@ -12,8 +12,8 @@ from orchestrator.errors import ApiError
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import replicated
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.snapshots.contents import ROOT, form_of
-from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.maintenance.snapshot_format.contents import ROOT, form_of
+from orchestrator.maintenance.snapshot_format.snapshot import entries
 from orchestrator.text import names
 
 _PREFIX = f"{ROOT}pods/".encode()

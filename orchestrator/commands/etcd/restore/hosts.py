@@ -16,6 +16,8 @@ from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backup_store.destinations.url import match_node_path
+from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.offline_etcd import hosts_of_record
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.components.static_pod_steps import SERVERS, ControlPlane
@@ -24,9 +26,7 @@ from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.members import serves
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
-from orchestrator.maintenance.storage.destinations.url import match_node_path
-from orchestrator.maintenance.storage.records import Record
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.transport.locate import destination_of, network_address
 
 

@@ -10,8 +10,8 @@ from orchestrator.accepting import accept_flag
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.snapshots.contents import config_map
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
+from orchestrator.maintenance.snapshot_format.contents import config_map
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 
 #: The value of --accept that skips these checks.
 OTHER_CLUSTER = "other-cluster"

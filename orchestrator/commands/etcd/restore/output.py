@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from orchestrator import suggest
 from orchestrator import text as words
 from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.snapshots.diff import RestoreDiff
+from orchestrator.maintenance.snapshot_format.diff import RestoreDiff
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
 from orchestrator.output.text import bullets, columns, count, wrapped
@@ -19,7 +19,7 @@ HEADS = {
     "different": "REVERTED (changed after the snapshot)",
 }
 #: The most rows in a list, and the most names in a row.
-MOST, NAMES = 20, 3
+MAX_ROWS, NAMES = 20, 3
 #: Stands for the private key in a command. The settings only have public keys.
 KEY_FILE = "KEY_FILE"
 
@@ -64,9 +64,9 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
         groups = [group for group in report.groups if group.fate == fate]
         rows = [
             (group.kind, group.namespace or "-", str(group.objects), words.names(group.names, NAMES, group.objects))
-            for group in groups[:MOST]
+            for group in groups[:MAX_ROWS]
         ]
-        more = [f"... and {len(groups) - MOST} more rows"] if len(groups) > MOST else []
+        more = [f"... and {len(groups) - MAX_ROWS} more rows"] if len(groups) > MAX_ROWS else []
         if rows:
             yield [head, *columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows), *more]
     lines = [] if report.groups else ["The restore changed no objects, apart from routine updates."]

@@ -11,6 +11,7 @@ from orchestrator.cluster.facts.kubeadm import DATA
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step, StepParams
+from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.steps import UnstageFiles
 from orchestrator.maintenance.components.static_pod_steps import (
@@ -23,7 +24,6 @@ from orchestrator.maintenance.components.static_pod_steps import (
 from orchestrator.maintenance.etcd.hosts import MovedManifest
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.rolling.steps import TidyHost
-from orchestrator.maintenance.storage.records import RecordedHost
 
 KIND = "restore"
 #: Seconds to send a large snapshot over a slow link, and restore it.

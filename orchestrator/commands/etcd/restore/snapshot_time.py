@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from orchestrator.maintenance.snapshots.contents import ROOT, form_of
-from orchestrator.maintenance.snapshots.mvcc import fields
-from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.maintenance.snapshot_format.contents import ROOT, form_of
+from orchestrator.maintenance.snapshot_format.mvcc import fields
+from orchestrator.maintenance.snapshot_format.snapshot import entries
 
 #: The protobuf tags that lead to `spec.renewTime.seconds`. Source: k8s.io/apimachinery, `runtime.Unknown`: the object
 #: is field 2, after `k8s` and a zero byte. k8s.io/api, coordination/v1: `spec` is field 2, and `renewTime` its field 4.

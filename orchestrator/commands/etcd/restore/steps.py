@@ -44,8 +44,8 @@ from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.members import NOSPACE, find_problems, keys_differ, serves
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from orchestrator.maintenance.etcd.quorum import read_members
-from orchestrator.maintenance.snapshots import diff
-from orchestrator.maintenance.snapshots.diff import RestoreDiff
+from orchestrator.maintenance.snapshot_format import diff
+from orchestrator.maintenance.snapshot_format.diff import RestoreDiff
 from orchestrator.shell import invocation, script
 from orchestrator.text import size
 

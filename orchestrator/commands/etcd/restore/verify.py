@@ -24,7 +24,7 @@ from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import encrypted_snapshot
 from orchestrator.maintenance.components.addons import outdated_addons
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshots import diff
+from orchestrator.maintenance.snapshot_format import diff
 from orchestrator.output.run_result import OldDataShape, RestoreReportShape
 
 #: How long to wait for temporary problems. Seen: leaders after 20 s, kubelets within 10 s, pods within 30 s.

@@ -14,7 +14,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
-from orchestrator.maintenance.machines.add import command as additions
+from orchestrator.maintenance.node_membership.add import command as additions
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
 from orchestrator.text import elapsed

@@ -10,9 +10,9 @@ from orchestrator.commands.node.lost import plan as planner
 from orchestrator.commands.node.lost.facts import applications
 from orchestrator.engine.plan import Plan
 from orchestrator.kube import rancher
-from orchestrator.maintenance.eviction.fencing import leaving
-from orchestrator.maintenance.eviction.placement import cordon_of
-from orchestrator.maintenance.eviction.unmanaged import Unmanaged, unmanaged
+from orchestrator.maintenance.drain_rules.fencing import leaving
+from orchestrator.maintenance.drain_rules.placement import cordon_of
+from orchestrator.maintenance.drain_rules.unmanaged import Unmanaged, unmanaged
 from orchestrator.output.text import count
 
 

@@ -18,13 +18,13 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE, leaving, out_of_service
+from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, leaving, out_of_service
 from orchestrator.maintenance.health.reachability import kubelet_problems, read_kubelet
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.output.text import count
 
 #: The most names in a message.
-MOST = 5
+MAX_NAMES = 5
 
 
 class TakeOut(Converge):
@@ -118,13 +118,13 @@ class Follow(Wait):
 
 def _left(facts: Follow.Facts) -> str:
     """Describe what has not moved yet; "" if everything has."""
-    parts = [*_some(facts.pods, "pod"), *_some(facts.volumes, "attached volume"), *facts.unready[:MOST]]
+    parts = [*_some(facts.pods, "pod"), *_some(facts.volumes, "attached volume"), *facts.unready[:MAX_NAMES]]
     return "; ".join(parts)
 
 
 def _some(names: list[str], what: str) -> list[str]:
-    more = ", …" if len(names) > MOST else ""
-    return [f"{count(len(names), what)} left ({', '.join(names[:MOST])}{more})"] if names else []
+    more = ", …" if len(names) > MAX_NAMES else ""
+    return [f"{count(len(names), what)} left ({', '.join(names[:MAX_NAMES])}{more})"] if names else []
 
 
 class TakeBack(Converge):
@@ -165,7 +165,7 @@ class TakeBack(Converge):
                 f"or remove the node: {suggest.orchestrator('node remove', step.node, '--accept', 'NodeUnreachable')}",
             )
         if facts.old:
-            return Needed(f"once the old pods have stopped: {', '.join(facts.old[:MOST])}", again=True)
+            return Needed(f"once the old pods have stopped: {', '.join(facts.old[:MAX_NAMES])}", again=True)
         return Needed("the node has returned, and runs no old pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

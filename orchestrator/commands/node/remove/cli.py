@@ -21,13 +21,13 @@ from orchestrator.cli.output import say, warn
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.checks.preflight import STORAGE_DEGRADED, UNAVAILABLE
+from orchestrator.maintenance.custom_checks.preflight import STORAGE_DEGRADED, UNAVAILABLE
 from orchestrator.maintenance.drain.descheduler import has_descheduler
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import findings_text, refuse_unaccepted
-from orchestrator.maintenance.machines.remove import command as removals
-from orchestrator.maintenance.machines.remove.plan import RemoveRequest
-from orchestrator.maintenance.machines.remove.replicas import TOO_FEW_NODES
+from orchestrator.maintenance.node_membership.remove import command as removals
+from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest
+from orchestrator.maintenance.node_membership.remove.replicas import TOO_FEW_NODES
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count

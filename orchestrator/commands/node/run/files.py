@@ -10,8 +10,8 @@ from pathlib import Path
 
 from orchestrator.cluster.user_commands import FIRST_WORD, Variables, command_argv, needs_shell
 from orchestrator.errors import BadUsage
+from orchestrator.maintenance.host_updates.host_command import LocalFile
 from orchestrator.maintenance.packages.files.checksums import digest
-from orchestrator.maintenance.system.host_command import LocalFile
 
 _MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEAD_BYTES = 256

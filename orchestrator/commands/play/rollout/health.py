@@ -11,9 +11,9 @@ from orchestrator.accepting import accept_flag
 from orchestrator.commands.play.rollout.member import identity_of
 from orchestrator.commands.play.rollout.model import UNHEALTHY, RolloutCluster
 from orchestrator.errors import ApiForbidden, OrchestratorError
-from orchestrator.maintenance.checks.alerts import NO_WATCHDOG
-from orchestrator.maintenance.checks.ask import first_results
-from orchestrator.maintenance.checks.model import MOST_PROBLEMS, CheckResult
+from orchestrator.maintenance.custom_checks.alerts import NO_WATCHDOG
+from orchestrator.maintenance.custom_checks.ask import first_results
+from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS, CheckResult
 from orchestrator.maintenance.fleet.connection import connected
 from orchestrator.maintenance.verification.facts import ClusterHealth, RunScope, compare, crash_looping
 from orchestrator.maintenance.verification.reading import check_problems, read_health
@@ -72,7 +72,7 @@ class HealthSample:
         for check, firing in self.watchdogs.items():
             if not firing and _watchdog_key(check) in old:
                 new.append(f"{check}: {NO_WATCHDOG}")
-        return names([*self.errors, *new], MOST_PROBLEMS)
+        return names([*self.errors, *new], MAX_PROBLEMS)
 
 
 def _watchdog_key(check: str) -> str:

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiError, BadUsage, Locked, Paused, Refused
-from orchestrator.maintenance.checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.fleet.model import FleetCluster, FleetStage
 from orchestrator.maintenance.in_cluster.jobs import KILLED
 

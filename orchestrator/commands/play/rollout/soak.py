@@ -14,7 +14,7 @@ from orchestrator.commands.play.rollout.record import ClusterRecord, RolloutReco
 from orchestrator.commands.play.rollout.standing import Standing
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import run_all
-from orchestrator.maintenance.checks.model import MOST_PROBLEMS
+from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS
 from orchestrator.maintenance.fleet.model import FleetStage
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
@@ -90,7 +90,7 @@ class SoakWatch:
         workloads = sample.regressions(record.baseline, accepted)
         if record.has_baseline and not (record.baseline and sample.health):
             workloads = [f"its workloads cannot be compared here; call the rollout as {record.started_by}"]
-        return sample.failure(record.known, accepted, ignores_known=ignores_known), names(workloads, MOST_PROBLEMS)
+        return sample.failure(record.known, accepted, ignores_known=ignores_known), names(workloads, MAX_PROBLEMS)
 
     def _confirmed_sample(self, name: str) -> HealthSample:
         """Look twice before a workload restarts a soak that has begun: its pod may only be restarting."""

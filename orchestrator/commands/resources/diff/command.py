@@ -15,10 +15,10 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.commands.resources.export.command import ExportOptions, SecretValues, export
 from orchestrator.commands.resources.export.selection import ExportSelection
 from orchestrator.errors import ApiError, BadUsage
-from orchestrator.maintenance.manifests.compare import LEFT_OUT as VALUES_LEFT_OUT
-from orchestrator.maintenance.manifests.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
-from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT, parse_path
-from orchestrator.maintenance.manifests.read_export import Export, read_export
+from orchestrator.maintenance.exports.compare import LEFT_OUT as VALUES_LEFT_OUT
+from orchestrator.maintenance.exports.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
+from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, parse_path
+from orchestrator.maintenance.exports.read_export import Export, read_export
 from orchestrator.output.text import count
 
 

@@ -8,15 +8,15 @@ from collections.abc import Iterator
 from itertools import pairwise
 from os.path import commonprefix
 
-from orchestrator.maintenance.manifests.compare import Difference, FieldChange
+from orchestrator.maintenance.exports.compare import Difference, FieldChange
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import count
 
 _WIDTH = 80
 #: The maximum number of lines to show, and of characters to compare line by line.
-_MOST_LINES = 20
-_MOST_CHARACTERS = 100_000
+_MAX_LINES = 20
+_MAX_CHARACTERS = 100_000
 
 
 class FieldDifferenceShape(Shape):
@@ -75,19 +75,19 @@ def _field(change: FieldChange) -> Iterator[str]:
         yield line
         return
     yield f"  {change.path}:"
-    if len(before) + len(after) > _MOST_CHARACTERS:
+    if len(before) + len(after) > _MAX_CHARACTERS:
         yield f"    {count(len(before), 'character')} → {count(len(after), 'character')}"
         return
     compared = difflib.ndiff(before.split("\n") if before else [], after.split("\n") if after else [])
     lines = [line for line in compared if line[0] in "+-"]
     same = 0
-    for line, following in pairwise([*lines[:_MOST_LINES], " "]):
+    for line, following in pairwise([*lines[:_MAX_LINES], " "]):
         if line[0] == "-":  # the new text follows
             same = len(commonprefix([line[2:], following[2:]])) if following[0] == "+" else 0  # noqa: RUF071  no paths
         yield f"    {line[0]} {_cut(line[2:], same)}"
         same = same if line[0] == "-" else 0
-    if len(lines) > _MOST_LINES:
-        yield f"    ... and {count(len(lines) - _MOST_LINES, 'more line')}"
+    if len(lines) > _MAX_LINES:
+        yield f"    ... and {count(len(lines) - _MAX_LINES, 'more line')}"
 
 
 def _cut(line: str, same: int) -> str:

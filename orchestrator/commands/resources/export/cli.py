@@ -19,8 +19,8 @@ from orchestrator.commands.resources.export.selection import ExportSelection
 from orchestrator.commands.resources.export.store import export_to
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.storage.encryption import encryptor
-from orchestrator.maintenance.storage.keys import check_recipients
+from orchestrator.maintenance.backup_store.encryption import encryptor
+from orchestrator.maintenance.backup_store.keys import check_recipients
 
 
 @command(

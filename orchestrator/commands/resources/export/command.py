@@ -22,8 +22,8 @@ from orchestrator.errors import ApiError, ApiForbidden, BadUsage
 from orchestrator.kube.discovery import ResourceType, discover
 from orchestrator.kube.manifests import applicable, created_again
 from orchestrator.kube.objects import ApiObjects, is_refusal
-from orchestrator.maintenance.manifests.files import ExportWriter, as_file
-from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT, ObjectPath, path_of
+from orchestrator.maintenance.exports.files import ExportWriter, as_file
+from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, ObjectPath, path_of
 
 #: How many kinds are read in parallel. More would only wait for the interpreter, and hold more pages in memory.
 AT_ONCE = 4

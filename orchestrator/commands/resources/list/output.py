@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from orchestrator.commands.resources.repository import ExportCatalogue, ExportRecord, StoredExport
-from orchestrator.maintenance.storage.schema import UnreadableShape
+from orchestrator.maintenance.backup_store.schema import UnreadableShape
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import ago, bullets, columns

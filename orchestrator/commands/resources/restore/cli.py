@@ -20,7 +20,7 @@ from orchestrator.commands.resources.restore.records import Records, Result
 from orchestrator.commands.resources.restore.selection import RestoreSelection
 from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.storage.encryption import decryptor
+from orchestrator.maintenance.backup_store.encryption import decryptor
 from orchestrator.operations import App, RunOutcome
 
 

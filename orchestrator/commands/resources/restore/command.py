@@ -40,8 +40,8 @@ from orchestrator.errors import ApiForbidden, BadUsage, Refused
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.kube.manifests import LAST_APPLIED, applicable, created_again
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.manifests.layout import ENCRYPTED, LEFT_OUT, ObjectPath, parse_path
-from orchestrator.maintenance.manifests.read_export import Export, ExportedObject, read_export
+from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT, ObjectPath, parse_path
+from orchestrator.maintenance.exports.read_export import Export, ExportedObject, read_export
 from orchestrator.output.text import count
 from orchestrator.text import names
 

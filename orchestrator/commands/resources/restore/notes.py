@@ -9,7 +9,7 @@ from orchestrator.output.text import count
 from orchestrator.text import names
 
 #: The maximum number of objects in a note. `-o json` lists them all.
-_MOST = 20
+_MAX_NAMES = 20
 
 
 class Notes:
@@ -37,7 +37,7 @@ class Notes:
         """Yield a line for each harm, and for each other heading."""
         for harm, titles in self.harmful.items():
             kinds = ",".join(dict.fromkeys(title.partition(" ")[0] for title in titles))
-            left_out = f"skipping {count(len(titles), 'object')} {harm}: {names(titles, _MOST)}"
+            left_out = f"skipping {count(len(titles), 'object')} {harm}: {names(titles, _MAX_NAMES)}"
             yield f"{left_out}; to restore them: --kind {kinds}"
         for what, titles in self._others.items():
-            yield f"{what}: {names(titles, _MOST)}"
+            yield f"{what}: {names(titles, _MAX_NAMES)}"

@@ -24,16 +24,16 @@ from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, Version, minor
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.edits import patches
 from orchestrator.maintenance.edits.steps import KeptEdit, VerifyEdits, WritePatches
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.machines.add.plan import AddRequest
-from orchestrator.maintenance.machines.replace.plan import Replacement, replace_batch
+from orchestrator.maintenance.host_updates import plan as os_updates
+from orchestrator.maintenance.host_updates.plan import HostTask
+from orchestrator.maintenance.node_membership.add.plan import AddRequest
+from orchestrator.maintenance.node_membership.replace.plan import Replacement, replace_batch
 from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
 from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.steps import TidyHost
-from orchestrator.maintenance.system import plan as os_updates
-from orchestrator.maintenance.system.plan import HostTask
 
 KUBELET_PACKAGES = ("kubelet", "kubectl")
 ALL_PACKAGES = ("kubeadm", *KUBELET_PACKAGES)

@@ -12,7 +12,7 @@ from orchestrator.commands.upgrade.preflight import edits as checks_edits
 from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
 from orchestrator.commands.upgrade.preflight import settings as checks_settings
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import Finding, worst_first
 from orchestrator.maintenance.rolling import safeguards
 

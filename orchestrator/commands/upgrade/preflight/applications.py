@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 
 from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.forecast.facts import ApplicationForecast, Fate, Verdict
+from orchestrator.maintenance.forecast.facts import ApplicationForecast, PodImpact, Verdict
 from orchestrator.maintenance.forecast.output import refusal
 from orchestrator.text import names
 
@@ -31,7 +31,7 @@ def applications(situation: Situation) -> Iterator[Finding]:
     # PodsRefused reports the pods that a drain refuses. Those that only need a flag still have their downtime.
     others = [each for each in forecast.applications if not each.stops and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
-        if found := [each for each in others if each.fate.verdict in verdicts and not each.fate.is_harmless]:
+        if found := [each for each in others if each.impact.verdict in verdicts and not each.impact.is_harmless]:
             yield _finding(check, Severity.WARNING, found, what, remedy)
     if losing := [each for each in forecast.applications if each.data_paths]:
         listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing)
@@ -53,7 +53,7 @@ def applications(situation: Situation) -> Iterator[Finding]:
 def _finding(check: str, severity: Severity, found: Sequence[ApplicationForecast], what: str, remedy: str) -> Finding:
     workloads = tuple(each.name for each in found)
     text = f"workloads that {what}: {names(workloads)}"
-    detail = "\n".join(f"{each.name}: {each.impact}: {each.fate.why}" for each in found)
+    detail = "\n".join(f"{each.name}: {each.label}: {each.impact.why}" for each in found)
     return Finding(check, severity, CLUSTER, text, remedy, detail, workloads)
 
 
@@ -61,24 +61,26 @@ def room(situation: Situation) -> Iterator[Finding]:
     """Find pods that cannot be scheduled elsewhere while their node is drained."""
     if situation.at_once:
         return  # that is nearly all pods, and no surprise
-    pending: defaultdict[str, list[Fate]] = defaultdict(list)
-    for fate in (fate for each in situation.forecast.applications for fate in each.fates):
-        if fate.pending and fate.verdict is not Verdict.STAYS and (fate.lacks or not fate.is_harmless):
-            pending[fate.node].append(fate)
-    for node, fates in pending.items():
-        if stuck := [fate for fate in fates if not fate.lacks]:
-            text = f"{_so_many(stuck)} cannot run on any other node: {names(sorted(fate.name for fate in stuck))}"
+    pending: defaultdict[str, list[PodImpact]] = defaultdict(list)
+    for impact in (impact for each in situation.forecast.applications for impact in each.impacts):
+        if impact.pending and impact.verdict is not Verdict.STAYS and (impact.lacks or not impact.is_harmless):
+            pending[impact.node].append(impact)
+    for node, impacts in pending.items():
+        if stuck := [impact for impact in impacts if not impact.lacks]:
+            text = f"{_so_many(stuck)} cannot run on any other node: {names(sorted(impact.name for impact in stuck))}"
             remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
             yield Finding("NowhereToGo", Severity.WARNING, node, text, remedy)
-        if short := [fate for fate in fates if fate.lacks]:
-            listed = sorted(f"{fate.name} ({', '.join(fate.lacks)})" for fate in short)
+        if short := [impact for impact in impacts if impact.lacks]:
+            listed = sorted(f"{impact.name} ({', '.join(impact.lacks)})" for impact in short)
             text = f"{_so_many(short)} will not fit on any other node: {names(listed)}"
             remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
             yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
 
 
-def _so_many(fates: Sequence[Fate]) -> str:
-    return f"{'up to ' if any(fate.verdict is Verdict.UNKNOWN for fate in fates) else ''}{len(fates)} of its pods"
+def _so_many(impacts: Sequence[PodImpact]) -> str:
+    return (
+        f"{'up to ' if any(impact.verdict is Verdict.UNKNOWN for impact in impacts) else ''}{len(impacts)} of its pods"
+    )
 
 
 #: The checks of this module, for `all_checks`.

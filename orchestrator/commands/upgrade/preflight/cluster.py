@@ -12,8 +12,8 @@ from orchestrator.commands.upgrade.preflight import stale_members
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Pod
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
+from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, Reason
 from orchestrator.maintenance.etcd import members
-from orchestrator.maintenance.eviction.filters import EMPTY_DIR, Reason
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -303,7 +303,9 @@ def pods(situation: Situation) -> Iterator[Finding]:
     moving = [p for p in situation.pods if p.node in situation.upgrading and not p.finished and not p.mirror]
     lookup = Lookup(ClusterFacts((), tuple(situation.pods), workloads=tuple(situation.workloads)))
     # A replacement that starts first can open a PDB.
-    harmless = {fate.name for each in situation.forecast.applications for fate in each.fates if fate.is_harmless}
+    harmless = {
+        impact.name for each in situation.forecast.applications for impact in each.impacts if impact.is_harmless
+    }
     moved = {key for node in situation.forecast.handlings.values() for key, how in node.items() if how.moves_first}
     evicted = [pod for pod in moving if not (pod.key in moved and pod.key in harmless)]
     blocking = [

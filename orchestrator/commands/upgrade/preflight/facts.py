@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
     from orchestrator.kube.versions import UpgradePath, Version
+    from orchestrator.maintenance.drain_rules.filters import Reason
     from orchestrator.maintenance.edits.settings import Document
     from orchestrator.maintenance.etcd.members import EtcdFacts, Member
-    from orchestrator.maintenance.eviction.filters import Reason
     from orchestrator.maintenance.forecast.facts import NodeForecast
 
 #: Addon -> its section in ClusterConfiguration.

@@ -21,7 +21,7 @@ from orchestrator.commands.upgrade import result, summary
 from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.eviction.params import AT_RISK
+from orchestrator.maintenance.drain_rules.params import AT_RISK
 
 
 @command(

@@ -42,12 +42,12 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.components.static_pods import find_other_data
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.etcd.status import read_hosts
-from orchestrator.maintenance.eviction.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of

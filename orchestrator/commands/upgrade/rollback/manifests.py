@@ -15,7 +15,7 @@ from orchestrator.cluster.facts import emulation
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits.older_manifests import Pod, in_style_of, in_style_of_version, set_list
 from orchestrator.maintenance.edits.settings import component_container
-from orchestrator.maintenance.manifests.compare import compare_objects
+from orchestrator.maintenance.exports.compare import compare_objects
 from orchestrator.text import without_passwords
 
 

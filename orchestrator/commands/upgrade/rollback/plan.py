@@ -20,7 +20,7 @@ from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository

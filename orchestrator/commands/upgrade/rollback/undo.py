@@ -22,7 +22,7 @@ from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.packages.steps import PackageFacts, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S

@@ -26,12 +26,12 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import BadUsage, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, target, upgrade_path
+from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
 from orchestrator.maintenance.health.leases import LEADER_LEASE_S
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
-from orchestrator.maintenance.storage.records import RecordedHost
 from orchestrator.transport.locate import network_address
 
 if TYPE_CHECKING:

@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.services.facts import PlacedService
     from orchestrator.engine.plan import Plan, Step
     from orchestrator.kube.versions import Stage, Version
-    from orchestrator.maintenance.eviction.params import DrainParams
+    from orchestrator.maintenance.backup_store.records import RecordedHost
+    from orchestrator.maintenance.drain_rules.params import DrainParams
     from orchestrator.maintenance.packages.files.facts import ProgramFile
-    from orchestrator.maintenance.storage.records import RecordedHost
 
     #: Returns the files that a service needs for a version: its binary first, then its tools.
     FilesFor = Callable[[PlacedService, Version], Sequence[ProgramFile]]

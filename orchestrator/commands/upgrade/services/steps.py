@@ -25,13 +25,13 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.drain_rules.filters import PodAction
+from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
 from orchestrator.maintenance.etcd.membership import has_quorum_without
 from orchestrator.maintenance.etcd.quorum import QUORUM_WAIT_S, ask_members, read_members, wait_for_quorum_without
-from orchestrator.maintenance.eviction.filters import PodAction
-from orchestrator.maintenance.eviction.judging import judge_pods
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.eviction.placement import ignores_cordon
 from orchestrator.maintenance.health.baseline import waiting_text
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.poll import poll_until_clear

@@ -13,7 +13,7 @@ from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.commands.upgrade.schema import ObjectProblem, TriedData
 from orchestrator.decoding import decoder
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshots.contents import ROOT, parse_key
+from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
 from orchestrator.output.text import count
 
 UNREADABLE, REFUSED, NOT_CREATABLE = "DataUnreadable", "DataRefused", "DataNotCreatable"
@@ -44,7 +44,7 @@ _FINDINGS = {
     NOT_TRIED: (Severity.WARNING, "{objects} could not be checked with {version}", ""),
 }
 #: Lines of a finding's details, of which 40 are printed; and the length of a message.
-_MOST_LINES, _MOST_CHARACTERS = 39, 400
+_MAX_LINES, _MAX_CHARACTERS = 39, 400
 #: Errors caused by the copy, not by the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
 _OF_THE_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
 #: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
@@ -171,7 +171,7 @@ def _shown(message: str, kind: str = "") -> str:
     if "conversion webhook for " in message:
         message = "it needs a conversion webhook, which the copy does not call"
     line = " ".join("".join(c if c.isprintable() else " " for c in message).split())
-    return line if len(line) <= _MOST_CHARACTERS else f"{line[: _MOST_CHARACTERS - 1]}…"
+    return line if len(line) <= _MAX_CHARACTERS else f"{line[: _MAX_CHARACTERS - 1]}…"
 
 
 def _failure(parts: Sections) -> str:
@@ -210,7 +210,7 @@ def findings(tried: TriedData) -> Iterator[Finding]:
 def _detail(problems: Sequence[ObjectProblem]) -> str:
     lines = [
         ": ".join(filter(None, (f"{p.kind} {f'{p.namespace}/{p.name}'.lstrip('/')}", p.field, p.message)))
-        for p in problems[:_MOST_LINES]
+        for p in problems[:_MAX_LINES]
     ]
     if more := len(problems) - len(lines):
         lines.append(f"and {more} more: {suggest.orchestrator('upgrade plan --try-data -o json').keeping_options()}")

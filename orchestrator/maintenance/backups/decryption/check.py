@@ -20,7 +20,7 @@ from orchestrator.maintenance.backups.decryption.facts import (
     StoredObjects,
 )
 from orchestrator.maintenance.backups.recovery_set import encryption_config_path
-from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.maintenance.snapshot_format.snapshot import entries
 
 #: The value of --accept that skips the check.
 ACCEPT = "undecryptable-data"

@@ -12,7 +12,7 @@ import yaml
 
 from orchestrator.cluster.facts.sections import define
 from orchestrator.decoding import convert
-from orchestrator.maintenance.snapshots.contents import OTHER, ROOT, Cipher, Key, parse_cipher, parse_key
+from orchestrator.maintenance.snapshot_format.contents import OTHER, ROOT, Cipher, Key, parse_cipher, parse_key
 from orchestrator.shell import script
 from orchestrator.text import names
 

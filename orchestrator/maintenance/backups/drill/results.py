@@ -11,11 +11,11 @@ from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import BackupError, BadUsage
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
 from orchestrator.maintenance.etcd import members as etcd
-from orchestrator.maintenance.snapshots.contents import OTHER, Kind
-from orchestrator.maintenance.snapshots.snapshot import Snapshot
-from orchestrator.maintenance.storage.records import Record
+from orchestrator.maintenance.snapshot_format.contents import OTHER, Kind
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build
 
 #: Kinds of which an API server deletes some objects when it starts: expired ones, and its own.

@@ -14,8 +14,8 @@ from orchestrator.maintenance.backups import recovery_set
 from orchestrator.maintenance.backups.offline_etcd import ensure_address_known
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING
-from orchestrator.maintenance.snapshots.contents import ROOT, parse_key
-from orchestrator.maintenance.snapshots.snapshot import entries
+from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
+from orchestrator.maintenance.snapshot_format.snapshot import entries
 from orchestrator.shell import invocation, script
 
 #: For the upload of a large snapshot, and for the whole script.

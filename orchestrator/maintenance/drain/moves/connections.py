@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.drain.moves.queue import SPREAD_S
-from orchestrator.maintenance.eviction.moved_pods import AWAY, HASH_LABEL
+from orchestrator.maintenance.drain_rules.moved_pods import AWAY, HASH_LABEL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.model import MoveRecord, Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
-    from orchestrator.maintenance.eviction.handling import Handling
+    from orchestrator.maintenance.drain_rules.handling import Handling
 
 #: From the moment at which a pod has left its Services until it is evicted: its last connections arrive, and requests
 #: that have begun get their answers. Overloaded nodes have kept sending connections for another 2 s.
@@ -27,7 +27,7 @@ QUIET_S = 3.0
 #: The same for clients that find pods by DNS. Source: kubeadm's Corefile, `ttl 30`.
 DNS_S = 30.0
 #: The shortest pause. Source: kube-proxy's `minSyncPeriod` is 1 s by default.
-LEAST_QUIET_S = 1.2
+MIN_QUIET_S = 1.2
 #: The polling interval for EndpointSlices, and how long to poll before the drain continues anyway.
 POLL_S = 0.1
 PATIENCE_S = 10.0
@@ -36,8 +36,8 @@ PATIENCE_S = 10.0
 def quiet_s(handling: Handling, rounds: int = 1) -> float:
     """Return how long a pod serves after it has left its Services. Several rounds take about as long as one."""
     if handling.headless:
-        return max(LEAST_QUIET_S, DNS_S / rounds)
-    return QUIET_S if rounds == 1 else LEAST_QUIET_S
+        return max(MIN_QUIET_S, DNS_S / rounds)
+    return QUIET_S if rounds == 1 else MIN_QUIET_S
 
 
 def leave(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str], others: Iterable[Pod]) -> bool:

@@ -11,7 +11,7 @@ from orchestrator.kube.admission import Refusal, RefusedBy
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
-    from orchestrator.maintenance.eviction.handling import Handling
+    from orchestrator.maintenance.drain_rules.handling import Handling
 
 #: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
 _NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
@@ -19,7 +19,7 @@ _CANNOT_START = frozenset({"CreateContainerConfigError", "CreateContainerError",
 #: A container that crashes is `Running` for a moment between its back-offs. After this many restarts, that counts too.
 _CRASH_LOOP = 2
 #: A running pod gets this multiple of the last startup time to become ready, and at least this many seconds.
-_SLOWER_START, _LEAST_START_S = 3, 10.0
+_SLOWER_START, _MIN_START_S = 3, 10.0
 
 
 class Delay(IntEnum):
@@ -84,5 +84,5 @@ def patience_s(delay: Delay, handling: Handling, *, may_stop_first: bool) -> flo
     if delay is Delay.NO_NODE and handling.autoscaled:
         return math.inf
     if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
-        return max(_LEAST_START_S, _SLOWER_START * (handling.start_s or 0.0))
+        return max(_MIN_START_S, _SLOWER_START * (handling.start_s or 0.0))
     return _PATIENCE_S.get(delay, math.inf)

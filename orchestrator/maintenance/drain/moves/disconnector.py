@@ -13,7 +13,7 @@ from orchestrator.errors import ApiError, describe_error
 from orchestrator.kube.admission import is_refusal
 from orchestrator.kube.protocols import Evicted, Gone, TryLater
 from orchestrator.maintenance.drain.moves import connections
-from orchestrator.maintenance.eviction.moved_pods import lost_service_labels, record_of_move, workload_of
+from orchestrator.maintenance.drain_rules.moved_pods import lost_service_labels, record_of_move, workload_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
     from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
     from orchestrator.maintenance.drain.moves.queue import MoveQueue
-    from orchestrator.maintenance.eviction.handling import Handling
+    from orchestrator.maintenance.drain_rules.handling import Handling
 
 #: What a drain does without if the labels of Services may not be changed.
 _DISCONNECTS = "removing pods from their Services before eviction"

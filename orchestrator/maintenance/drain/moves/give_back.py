@@ -9,7 +9,7 @@ from orchestrator.kube.causes import pods_in
 from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import MoveQueue
-from orchestrator.maintenance.eviction.moved_pods import record_of_move
+from orchestrator.maintenance.drain_rules.moved_pods import record_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
-    from orchestrator.maintenance.eviction.handling import Handling
+    from orchestrator.maintenance.drain_rules.handling import Handling
 
 #: The timeout of one request.
 TIMEOUT_S = 30.0
@@ -61,7 +61,7 @@ def _evict(writer: KubeWriter, pod: Pod, handling: Handling, others: Sequence[Po
             return True
         connections.await_disconnected(writer, pod, run.clock)
     # Also for the disruption controller, which has to count before the next pod goes.
-    run.clock.sleep(connections.quiet_s(handling) if labels else connections.LEAST_QUIET_S)
+    run.clock.sleep(connections.quiet_s(handling) if labels else connections.MIN_QUIET_S)
     run.guard()
     evicted = writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
     if labels:

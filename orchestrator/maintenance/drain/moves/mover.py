@@ -17,7 +17,7 @@ from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey
 from orchestrator.maintenance.drain.stranded import stranded_workloads
-from orchestrator.maintenance.eviction.moved_pods import (
+from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
     deployment_of,
     lost_service_labels,
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
     from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
     from orchestrator.maintenance.drain.shared_state import SharedState
-    from orchestrator.maintenance.eviction.handling import Handling
-    from orchestrator.maintenance.eviction.params import DrainParams
+    from orchestrator.maintenance.drain_rules.handling import Handling
+    from orchestrator.maintenance.drain_rules.params import DrainParams
 
 #: How long a ReplicaSet and the disruption controller take to react to a change of pods.
 SETTLED_S = 2.0

@@ -14,14 +14,14 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay, delay_of, patience_s
-from orchestrator.maintenance.eviction.moved_pods import deployment_of, replica_set_of
+from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, MutableMapping
 
     from orchestrator.kube.admission import Refusal
     from orchestrator.kube.model import Deployment, Pod, PodChange
-    from orchestrator.maintenance.eviction.handling import Handling
+    from orchestrator.maintenance.drain_rules.handling import Handling
 
 #: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
 SPREAD_S = 1.0

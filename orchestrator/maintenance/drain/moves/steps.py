@@ -8,7 +8,7 @@ from orchestrator.engine.actions import Converge
 from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable
 from orchestrator.maintenance.drain.moves.give_back import give_back, moving_pods
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast.survey import survey_node
 
 if TYPE_CHECKING:

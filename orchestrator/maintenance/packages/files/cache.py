@@ -19,8 +19,8 @@ from orchestrator.paths import user_directory
 #: Entries that nothing used for this long are deleted.
 KEPT_S = 30 * 86400.0
 #: Anything larger is not a Kubernetes release: the server archive holds about 1 GiB.
-MOST_BYTES = 16 << 30
-MOST_FILES = 100_000
+MAX_BYTES = 16 << 30
+MAX_FILES = 100_000
 
 
 def cached(key: str, fill: Callable[[Path], None]) -> Path:
@@ -55,8 +55,8 @@ def unpack(archive: Path, shown: str, into: Path) -> None:
         with tarfile.open(archive, "r|*") as tar:
             for number, member in enumerate(tar):
                 size_bytes += member.size
-                if size_bytes > MOST_BYTES or number > MOST_FILES:
-                    text = f"{shown} contains more than {MOST_BYTES >> 30} GiB or {MOST_FILES} files"
+                if size_bytes > MAX_BYTES or number > MAX_FILES:
+                    text = f"{shown} contains more than {MAX_BYTES >> 30} GiB or {MAX_FILES} files"
                     raise BadUsage(text, remedy=remedy)
                 path = PurePosixPath(member.name.lstrip("/"))
                 wanted = path.name in (*PROGRAMS, "version") or path.suffix == ".tar"

@@ -11,7 +11,7 @@ from orchestrator.maintenance.packages.files.facts import listed_checksum
 from orchestrator.text import decode_text
 
 #: A larger file is not a checksum file.
-MOST_BYTES = 4 << 20
+MAX_BYTES = 4 << 20
 _LISTS = ("SHA256SUMS", "SHA512SUMS", "sha256sums", "sha256sums.txt", "SHA256SUMS.txt")
 
 

@@ -40,8 +40,8 @@ def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Ite
     for directory, directories, names in os.walk(root):
         directories.sort()
         seen += len(names) + 1
-        if seen > cache.MOST_FILES:
-            raise BadUsage(f"{root} has more than {cache.MOST_FILES} files", remedy="pass only the release's directory")
+        if seen > cache.MAX_FILES:
+            raise BadUsage(f"{root} has more than {cache.MAX_FILES} files", remedy="pass only the release's directory")
         for name in sorted(names):
             path = Path(directory, name)
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
@@ -93,7 +93,7 @@ def _read(root: Path, name: str) -> bytes | None:
     if not (root / name).is_file():
         return None
     with (root / name).open("rb") as file:
-        return file.read(checksums.MOST_BYTES)
+        return file.read(checksums.MAX_BYTES)
 
 
 def _unreadable(path: Path, err: OSError) -> BadUsage:

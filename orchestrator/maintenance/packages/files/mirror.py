@@ -14,7 +14,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import proxies
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.packages.files import checksums
-from orchestrator.maintenance.packages.files.cache import MOST_BYTES, cached, unpack
+from orchestrator.maintenance.packages.files.cache import MAX_BYTES, cached, unpack
 from orchestrator.maintenance.packages.files.directory import FoundFile, read_directory
 from orchestrator.transport import web
 
@@ -69,7 +69,7 @@ class Mirror:
             self._say(f"Downloading {shown}")
             file = into.with_name("download")
             with file.open("wb") as output:
-                self._get("GET", path, MOST_BYTES, output.write)
+                self._get("GET", path, MAX_BYTES, output.write)
             checksums.verify(file, expected, shown)
             keep(file, into)
 
@@ -80,7 +80,7 @@ class Mirror:
 
     def _read_uncached(self, path: str) -> bytes | None:
         content = bytearray()
-        return bytes(content) if self._get("GET", path, checksums.MOST_BYTES, content.extend) else None
+        return bytes(content) if self._get("GET", path, checksums.MAX_BYTES, content.extend) else None
 
     def _get(self, method: str, path: str, most_bytes: int, write: Callable[[bytes], object]) -> bool:
         """Send a request. Return False if the file does not exist."""

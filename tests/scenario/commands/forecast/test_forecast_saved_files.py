@@ -13,8 +13,8 @@ import yaml
 
 from orchestrator.cli.main import main
 from orchestrator.commands.forecast.saved import read_files
-from orchestrator.maintenance.manifests import read_content
-from orchestrator.maintenance.manifests.files import ExportWriter
+from orchestrator.maintenance.exports import read_content
+from orchestrator.maintenance.exports.files import ExportWriter
 from tests.fakes import manifests as m
 
 WEBHOOKS = "admissionregistration.k8s.io/v1"

@@ -12,7 +12,7 @@ from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import CordonRecord
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes.pki import SERVER

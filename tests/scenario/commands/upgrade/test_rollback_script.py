@@ -12,7 +12,7 @@ from orchestrator.commands.upgrade.rollback.steps import (
     older_etcd_variables,
     rollback_directory,
 )
-from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST, MOST, ControlPlaneHost
+from tests.fakes.controlplanehost import DATA, ETCDUTL, MANIFEST, MAX_CALLS, ControlPlaneHost
 
 PLAN = "rollback-1"
 BACKUP = "/etc/kubernetes/tmp/kubeadm-backup-manifests-1"
@@ -194,7 +194,7 @@ def test_script_recovers_from_a_kill_at_every_call(tmp_path):
             assert host.told[-1] == "start kubelet"
             if ended:
                 break
-        assert 5 < call < MOST - 1
+        assert 5 < call < MAX_CALLS - 1
 
 
 @pytest.mark.slow

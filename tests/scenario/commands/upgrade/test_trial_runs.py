@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.cli.main import main
 from orchestrator.errors import CommandFailed, Paused, Refused
-from orchestrator.maintenance.machines.add.command import read_version
+from orchestrator.maintenance.node_membership.add.command import read_version
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Life
 from tests.fakes.mentions import Mentions

@@ -18,7 +18,7 @@ from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable, BadU
 from orchestrator.kube.versions import WorkerOrder
 from orchestrator.maintenance.edits.queries import RENDER
 from orchestrator.maintenance.etcd.queries import ETCD_HOST, RESTORE_TOOL
-from orchestrator.maintenance.system.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
 from tests.fakes import apt_scripts, steps
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.mentions import Mentions

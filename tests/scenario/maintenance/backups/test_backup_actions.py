@@ -12,16 +12,16 @@ from msgspec import structs
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BackupError, CommandFailed, FactUnreadable, HostUnreachable, SnapshotInvalid, StoreError
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backup_store import catalogue
+from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backup_store.encryption import unpack
+from orchestrator.maintenance.backup_store.records import KeyHash
 from orchestrator.maintenance.backups.plan import undo
 from orchestrator.maintenance.backups.recovery_archive import read
 from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, KUBELET, PKI
 from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
-from orchestrator.maintenance.storage import catalogue
-from orchestrator.maintenance.storage.destinations.directory import DirectoryStore
-from orchestrator.maintenance.storage.encryption import unpack
-from orchestrator.maintenance.storage.records import KeyHash
 from tests.fakes import boltfiles
 from tests.fakes.crash import Life
 from tests.fakes.site_machines import SECRET, snapshot_of

@@ -32,6 +32,7 @@ from orchestrator.errors import (
     StoreError,
 )  # fmt: skip
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import repository as library
 from orchestrator.maintenance.backups.plan import BackupRequest
@@ -39,7 +40,6 @@ from orchestrator.maintenance.backups.recovery_set import PKI
 from orchestrator.maintenance.backups.repository import Copy
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
-from orchestrator.maintenance.storage import retention
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSiteView

@@ -7,10 +7,10 @@ import pytest
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.errors import ApiForbidden, ApiNotFound, ApiUnreachable, SnapshotInvalid
+from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, open_verified
-from orchestrator.maintenance.snapshots.snapshot import examine
-from orchestrator.maintenance.storage import records
-from orchestrator.maintenance.storage.records import Part, Record
+from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes.hosts import HereAsRoot, machine
 from tests.fakes.recoverysets import snapshot
 from tests.fakes.time import FakeClock

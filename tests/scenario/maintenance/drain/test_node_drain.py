@@ -21,7 +21,7 @@ from orchestrator.kube.model import Budget, PodChange, Toleration
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Gone, TryLater
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.eviction.budgets import ONE_BUDGET
+from orchestrator.maintenance.drain_rules.budgets import ONE_BUDGET
 from tests.fakes.crash import Life
 from tests.fakes.world import cordon, drain
 

@@ -6,7 +6,7 @@ from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import Webhook
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.shared_state import SharedState
-from orchestrator.maintenance.eviction.params import DrainParams
+from orchestrator.maintenance.drain_rules.params import DrainParams
 from tests.fakes.crash import Crash
 from tests.fakes.site_world import At
 from tests.scenario.maintenance.drain.test_moves import drain, on, web

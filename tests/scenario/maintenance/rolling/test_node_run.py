@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import CommandFailed, CommandVanished, GoalNotReached, Refused
-from orchestrator.maintenance.system.command_steps import RunHostCommand
+from orchestrator.maintenance.host_updates.command_steps import RunHostCommand
 from orchestrator.maintenance.undo import undo
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster

@@ -13,7 +13,7 @@ from orchestrator.commands.etcd.drill.extract import (
     parse_reference,
 )
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
-from orchestrator.maintenance.snapshots.contents import parse_key
+from orchestrator.maintenance.snapshot_format.contents import parse_key
 
 KEYS = tuple(
     parse_key(f"/registry/{path}".encode())

@@ -11,9 +11,9 @@ from orchestrator.commands.etcd.restore.checks import RestoredCluster, findings,
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshots import diff
-from orchestrator.maintenance.snapshots.contents import Key
-from orchestrator.maintenance.snapshots.diff import Change, ChangeGroup, RestoreDiff
+from orchestrator.maintenance.snapshot_format import diff
+from orchestrator.maintenance.snapshot_format.contents import Key
+from orchestrator.maintenance.snapshot_format.diff import Change, ChangeGroup, RestoreDiff
 from orchestrator.output import bodies
 from orchestrator.output.run_result import OldDataShape
 from orchestrator.output.text import folded

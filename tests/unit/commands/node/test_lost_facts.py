@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.commands.node.lost.facts import absences, applications, signs_of_life, unready
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, OwnerRef, Pod, Taint, Toleration, Workload
-from orchestrator.maintenance.eviction.fencing import OUT_OF_SERVICE, leaving, out_of_service
+from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, leaving, out_of_service
 
 SILENT = (Answer(alive=False, text="ssh: no route"), Answer(alive=False, text="kubelet: timeout"))
 OLD, FRESH = LeaseRenewal(100.0, 400.0), LeaseRenewal(395.0, 400.0)

@@ -30,7 +30,7 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
-from orchestrator.maintenance.eviction.unmanaged import UnmanagedResult, unmanaged
+from orchestrator.maintenance.drain_rules.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.maintenance.findings import Severity
 from orchestrator.output import bodies
 from orchestrator.output.text import WIDTH, columns, count, folded, limited

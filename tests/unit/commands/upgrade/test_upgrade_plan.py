@@ -13,9 +13,9 @@ from orchestrator.kube.versions import Stage, WorkerOrder, parse
 from orchestrator.maintenance.edits.patches import DIRECTORY
 from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
+from orchestrator.maintenance.host_updates.options import SystemOptions
+from orchestrator.maintenance.host_updates.plan import HostTask
 from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strategy
-from orchestrator.maintenance.system.options import SystemOptions
-from orchestrator.maintenance.system.plan import HostTask
 from tests.fakes.steps import KINDS
 from tests.fakes.upgrade_plans import SETUP, upgrade
 from tests.fakes.world import FLAGS

@@ -16,8 +16,8 @@ from orchestrator.maintenance.api_address.facts import (
     parse_addresses,
 )
 from orchestrator.maintenance.api_address.output import describe
-from orchestrator.maintenance.eviction.params import DrainParams
-from orchestrator.maintenance.machines.remove import plan as removal
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.node_membership.remove import plan as removal
 from tests.fakes.services import section
 from tests.fakes.world import FLAGS
 

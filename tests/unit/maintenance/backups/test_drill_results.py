@@ -9,6 +9,7 @@ import pytest
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BackupError, BadUsage
+from orchestrator.maintenance.backup_store.records import KeyHash
 from orchestrator.maintenance.backups.drill.results import (
     add_api_server,
     check_decryption,
@@ -17,8 +18,7 @@ from orchestrator.maintenance.backups.drill.results import (
     only_encrypted,
     summary,
 )
-from orchestrator.maintenance.snapshots.contents import Kind
-from orchestrator.maintenance.storage.records import KeyHash
+from orchestrator.maintenance.snapshot_format.contents import Kind
 
 STATUS = (CHECKOUT / "tests/facts/etcd/status.three.json").read_text()
 REVISION = min(each["Status"]["header"]["revision"] for each in json.loads(STATUS))

@@ -8,10 +8,10 @@ import pytest
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain.eviction_queue import PROBE_S, RETRY_MOST_S, EvictionQueue, State
+from orchestrator.maintenance.drain.eviction_queue import PROBE_S, RETRY_MAX_S, EvictionQueue, State
 from orchestrator.maintenance.drain.waits import RESPONSE, TURN
-from orchestrator.maintenance.eviction.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
-from orchestrator.maintenance.eviction.filters import KEPT_S
+from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, explained
+from orchestrator.maintenance.drain_rules.filters import KEPT_S
 
 
 def pod(number, *, app="web", **fields):
@@ -531,7 +531,7 @@ def test_the_queue_records_when_a_pdb_last_allowed_an_eviction():
 def test_a_pod_under_two_pdbs_is_tried_for_a_while_and_then_refused_with_both_names():
     queue = start(pods(1), budget(1), budget(1, name="second"))
     refusal = TryLater("more than one budget", overlapping=True)
-    for now in (0.0, OVERLAP_S, OVERLAP_S + RETRY_MOST_S):
+    for now in (0.0, OVERLAP_S, OVERLAP_S + RETRY_MAX_S):
         assert due(queue, now) == ["web-0"]
         assert not queue.progress().denied
         queue.answered("web-0", refusal, now)

@@ -9,7 +9,7 @@ from orchestrator.kube.protocols import Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated
 from orchestrator.maintenance.drain.accounts import Replacing
-from orchestrator.maintenance.drain.eviction_queue import RETRY_MOST_S, EvictionQueue, State
+from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, EvictionQueue, State
 
 WEB = OwnerRef("ReplicaSet", "web-5d4f", "apps/v1", "u")
 PATIENCE_S = 300.0
@@ -164,9 +164,9 @@ def test_a_failed_pod_list_is_retried():
     queue.namespace_read("default", None, 0.0)
 
     assert due(queue) == []
-    assert queue.next_at(0.0) == RETRY_MOST_S
-    look(queue, RETRY_MOST_S, *pods(1, 2))
-    assert due(queue, RETRY_MOST_S) == ["web-1"]
+    assert queue.next_at(0.0) == RETRY_MAX_S
+    look(queue, RETRY_MAX_S, *pods(1, 2))
+    assert due(queue, RETRY_MAX_S) == ["web-1"]
 
 
 def test_it_waits_for_each_next_replacement_as_long_again_and_then_no_more():

@@ -9,7 +9,7 @@ from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, PodChange
 from orchestrator.maintenance.drain.moves.delays import Delay
 from orchestrator.maintenance.drain.moves.queue import MoveQueue
-from orchestrator.maintenance.eviction.handling import Handling
+from orchestrator.maintenance.drain_rules.handling import Handling
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
 LABELS = {"app": "web", "pod-template-hash": "5d9c"}

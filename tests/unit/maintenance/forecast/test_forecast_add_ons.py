@@ -11,8 +11,8 @@ from orchestrator.kube.empty_dirs import DATA_ANNOTATION
 from orchestrator.kube.model import Webhook
 from orchestrator.kube.wire import ObjectMeta
 from orchestrator.maintenance.drain.order import webhooks_first
-from orchestrator.maintenance.eviction.budgets import explained, opening_on_demand
-from orchestrator.maintenance.eviction.unmanaged import unmanaged
+from orchestrator.maintenance.drain_rules.budgets import explained, opening_on_demand
+from orchestrator.maintenance.drain_rules.unmanaged import unmanaged
 from orchestrator.maintenance.forecast import drains, output, plan
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS, by_name, drain, facts, lose, reboot, through
@@ -47,7 +47,7 @@ def test_data_is_told_from_scratch_space_with_and_without_the_flag(app, volume, 
     objects = NODES, m.deployment(app, "n1", annotations=annotations, **m.empty_dir(volume, path))
 
     for found in (drain(*objects), drain(*objects, delete_emptydir_data=True), lose(*objects)):
-        assert (path in found[app].why, found[app].impact == "data loss") == (is_data, is_data)
+        assert (path in found[app].why, found[app].label == "data loss") == (is_data, is_data)
 
 
 @pytest.mark.parametrize(("on", "lost"), [(["n1"], ("/db",)), (["n1", "n2"], ())])
@@ -70,7 +70,7 @@ def test_pending_revision(revision, partition, changes):
 def test_replica_that_waits_for_its_node_is_only_downtime_if_it_is_the_last(on, impact):
     found = reboot(NODES, m.stateful_set("db", *on, nodeSelector={m.HOSTNAME: "n1"}))["db"]
 
-    assert (found.impact, found.fate.verdict) == (impact, "down meanwhile")
+    assert (found.label, found.impact.verdict) == (impact, "down meanwhile")
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_istio_only_matters_for_pods_in_its_mesh(annotations, drops):
 
     found = drains.forecast(replace(cluster, policy_engines=("Istio",)), plan.drained([["n1"]]), DEFAULTS)
 
-    assert by_name(found)["web"].fate.drops_requests is drops
+    assert by_name(found)["web"].impact.drops_requests is drops
 
 
 @pytest.mark.parametrize(

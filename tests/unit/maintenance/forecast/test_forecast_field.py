@@ -9,7 +9,7 @@ from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.forecast import drains, plan
 from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
 from tests.fakes import manifests as m
-from tests.fakes.forecasts import DEFAULTS, assert_fate, by_name, drain, reboot, remove, through
+from tests.fakes.forecasts import DEFAULTS, assert_impact, by_name, drain, reboot, remove, through
 from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, node, stateful_set
 
 NODES = [node("n1", zone="a"), node("n2", zone="b"), node("n3", zone="c"), m.control_plane("cp")]
@@ -35,7 +35,7 @@ def test_the_disks_of_a_node_wait_for_their_operator_who_widens_the_pdb_when_the
     found = command(NODES, *disks, budget("osd", 3, of=4, owner=ceph, **selecting(**{"is": "osd"})))
 
     assert not any(each.stops for each in found.values())
-    assert {each.fate.verdict for each in found.values()} <= {Verdict.DOWN, Verdict.WAITS}
+    assert {each.impact.verdict for each in found.values()} <= {Verdict.DOWN, Verdict.WAITS}
 
 
 def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
@@ -45,7 +45,7 @@ def test_the_pdb_of_a_role_waits_for_another_pod_to_take_the_role():
 
     found = drain(NODES, controller, primary, replica, budget("db", 1, of=1, **selecting(role="master")))["db"]
 
-    assert_fate(found, Verdict.WAITS, "PDB db", "role", "db-1")
+    assert_impact(found, Verdict.WAITS, "PDB db", "role", "db-1")
     assert not found.stops
 
 
@@ -58,8 +58,8 @@ def test_the_only_instance_of_an_operators_database_blocks_the_drain(replicas, v
 
     found = drain(NODES, primary, others, m.volume("main-1"), budget("primary", 1, of=1, owner=cluster))["main"]
 
-    assert (found.fate.verdict, found.stops) == (verdict, not replicas)
-    assert (f"--interrupt {found.name}" in found.fate.remedy) == (not replicas)
+    assert (found.impact.verdict, found.stops) == (verdict, not replicas)
+    assert (f"--interrupt {found.name}" in found.impact.remedy) == (not replicas)
 
 
 def test_a_single_kafka_broker_only_delays_the_drain():
@@ -69,7 +69,7 @@ def test_a_single_kafka_broker_only_delays_the_drain():
 
     found = drain(NODES, broker, m.volume("main-0"), budget("kafka", 1, of=1, owner=owner))["main"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
+    assert (found.impact.verdict, found.stops) == (Verdict.WAITS, False)
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_pods_that_their_operator_moves_itself_wait_for_it(kind, api, on):
 
     found = drain(NODES, pods, budget("p", len(on), of=len(on)))["own"]
 
-    assert_fate(found, Verdict.WAITS, "PDB p", "operator", f"{kind} own")
+    assert_impact(found, Verdict.WAITS, "PDB p", "operator", f"{kind} own")
 
 
 def test_a_job_that_its_pdb_protects_is_waited_for():
@@ -94,7 +94,7 @@ def test_a_job_that_its_pdb_protects_is_waited_for():
 
     found = drain(NODES, job, pod, budget("import", 1, of=1))["import"]
 
-    assert_fate(found, Verdict.WAITS, "PDB import", "Job", "3h")
+    assert_impact(found, Verdict.WAITS, "PDB import", "Job", "3h")
 
 
 # ---- pods that wait for their node ----------------------------------------------------------------------------------
@@ -111,8 +111,8 @@ ONE_ON_EACH = [
 def test_a_workload_with_one_pod_on_each_node_serves_without_one_until_the_node_is_back(objects):
     found = drain(NODES, objects, budget("db", 2, of=3))["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert_fate(found, Verdict.DOWN, "until n1", "other pods")
+    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert_impact(found, Verdict.DOWN, "until n1", "other pods")
 
 
 @pytest.mark.parametrize("objects", ONE_ON_EACH)
@@ -125,7 +125,7 @@ def test_one_pod_per_node_blocks_a_removal_a_full_drain_and_an_exhausted_pdb(obj
 def test_the_only_worker_is_not_said_to_come_back_from_its_removal():
     found = remove(node("n1"), m.control_plane("cp"), deployment("web", "n1"))["web"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
+    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
 
 
 @pytest.mark.parametrize("command", [drain, reboot])
@@ -134,9 +134,9 @@ def test_a_pod_that_is_down_already_does_not_stop_the_repair_of_its_node(command
 
     found = command(node("n1", ready=False), NODES[1:], broken)["web"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert found.fate.pending
-    assert "already not Ready" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert found.impact.pending
+    assert "already not Ready" in found.impact.why
 
 
 def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
@@ -146,23 +146,23 @@ def test_a_pod_that_its_operator_puts_on_the_node_takes_no_room_elsewhere():
 
     found = drain(node("n1"), node("n2", room={"cpu": "3"}), manager, deployment("web", "n1", cpu="2"))
 
-    assert (found["im"].fate.verdict, found["web"].fate.verdict) == (Verdict.STAYS, Verdict.MOVES)
+    assert (found["im"].impact.verdict, found["web"].impact.verdict) == (Verdict.STAYS, Verdict.MOVES)
 
 
 def test_pods_whose_template_sets_node_name_come_back_so_their_pdb_opens_again():
     found = drain(NODES, deployment("agent", "n1", "n1", template={"nodeName": "n1"}), budget("agent", 1, of=2))
 
-    assert (found["agent"].fate.verdict, found["agent"].stops) == (Verdict.STAYS, False)
+    assert (found["agent"].impact.verdict, found["agent"].stops) == (Verdict.STAYS, False)
 
 
 def test_pods_do_not_move_first_for_a_user_who_may_not_patch_them():
     refused = {ApplicationKey("shop", "Deployment", "web"): Refusal(RefusedBy.RBAC, "cannot patch")}
     known = replace(m.facts(NODES, deployment("web", "n1"), budget("web", 1, of=1)), refused_moves=refused)
 
-    fate = by_name(drains.forecast(known, plan.drained([["n1"]]), DEFAULTS))["web"].fate
+    impact = by_name(drains.forecast(known, plan.drained([["n1"]]), DEFAULTS))["web"].impact
 
-    assert fate.verdict is Verdict.NEVER
-    assert "patch pods in shop" in fate.why
+    assert impact.verdict is Verdict.NEVER
+    assert "patch pods in shop" in impact.why
 
 
 @pytest.mark.parametrize(
@@ -183,8 +183,10 @@ def test_a_pod_that_does_not_terminate_is_waited_for(ago_s, flags, waits):
 
     assert bool(found) is waits
     if waits:
-        assert_fate(found["es"], Verdict.WAITS, "es-0", "terminating", "60m")
-        assert "orchestrator drain n1 --ignore-daemonsets --skip-wait-for-delete-timeout 60" in found["es"].fate.remedy
+        assert_impact(found["es"], Verdict.WAITS, "es-0", "terminating", "60m")
+        assert (
+            "orchestrator drain n1 --ignore-daemonsets --skip-wait-for-delete-timeout 60" in found["es"].impact.remedy
+        )
 
 
 # ---- new nodes ------------------------------------------------------------------------------------------------------
@@ -194,8 +196,8 @@ def test_a_pod_that_does_not_terminate_is_waited_for(ago_s, flags, waits):
 def test_an_autoscaler_is_known_by_its_deployment_in_any_namespace(name):
     found = drain(NODES, deployment(name, "n2", namespace="scaling"), stateful_set("db", "n1", cpu="5"))["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert "autoscaler" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert "autoscaler" in found.impact.why
 
 
 @pytest.mark.parametrize("label", [HOSTNAME, "example.com/disk"])
@@ -204,7 +206,7 @@ def test_a_new_node_has_no_disk_of_the_old_one_whatever_label_the_volume_asks_fo
     stages = [NodeStage(replaced=("n1",), cordoned=("n1",), drained=("n1",), removed=("n1",))]
     db = [*stateful_set("db", "n1", claims=True), m.volume("db-0", among(label, "one"), local={"path": "/mnt"})]
 
-    assert by_name(through(stages, old, node("n2"), db))["db"].fate.verdict is Verdict.LOST
+    assert by_name(through(stages, old, node("n2"), db))["db"].impact.verdict is Verdict.LOST
 
 
 # ---- what was right to expect ---------------------------------------------------------------------------------------
@@ -217,7 +219,7 @@ def test_a_control_plane_of_a_mesh_with_one_pod_and_a_pdb_gets_through_only_by_m
 
     found = drain(NODES, deployment("istiod", "n1"), budget("istiod", 1, of=1), injector, move_first=move_first)
 
-    assert found["istiod"].fate.verdict is verdict
+    assert found["istiod"].impact.verdict is verdict
 
 
 def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_blocked_even_with_an_autoscaler():
@@ -227,8 +229,8 @@ def test_a_policy_engine_that_loses_all_its_nodes_and_admits_its_own_pods_is_blo
 
     found = drain(NODES[:2], autoscaler, engine, nodes=("n1", "n2"))["kyverno"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
-    assert "webhook kyverno.example.com" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert "webhook kyverno.example.com" in found.impact.why
 
 
 SPREAD = deployment("web", *ALL, *ALL, topologySpreadConstraints=m.spread("web"))
@@ -240,11 +242,11 @@ def test_a_cordoned_node_counts_as_an_empty_place_for_topology_spread():
     found = drain(NODES[:3], SPREAD, SPREAD_BUDGET, move_first="never")["web"]
 
     assert found.stops
-    assert "nodeTaintsPolicy: Honor" in found.fate.remedy
+    assert "nodeTaintsPolicy: Honor" in found.impact.remedy
 
 
 def test_pods_that_move_first_together_get_through_because_the_old_ones_still_count():
-    assert_fate(drain(NODES[:3], SPREAD, SPREAD_BUDGET)["web"], Verdict.MOVES, "no downtime")
+    assert_impact(drain(NODES[:3], SPREAD, SPREAD_BUDGET)["web"], Verdict.MOVES, "no downtime")
 
 
 def test_spread_blocks_moves_if_max_surge_is_too_small():
@@ -259,4 +261,4 @@ def test_a_pdb_over_the_pods_of_a_workflow_waits_for_the_workflow():
     workflow = m.owned_by("Workflow", "night", "argoproj.io/v1alpha1")
     step = m.pod("step", "n1", owner=workflow, labels={"app": "night"})
 
-    assert drain(NODES, step, budget("night", 9999, of=1, owner=workflow))["night"].fate.verdict is Verdict.WAITS
+    assert drain(NODES, step, budget("night", 9999, of=1, owner=workflow))["night"].impact.verdict is Verdict.WAITS

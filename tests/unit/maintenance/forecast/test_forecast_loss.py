@@ -52,17 +52,17 @@ STATIC = m.pod("app", "n1", annotations={"kubernetes.io/config.mirror": "1"})
         ([STATIC], Verdict.STAYS, None, "static pod"),
     ],
 )
-def test_each_kind_of_pod_has_its_fate_and_its_time(objects, verdict, given_up_s, why):
+def test_each_kind_of_pod_has_its_impact_and_its_time(objects, verdict, given_up_s, why):
     found = lose(NODES, objects)["app"]
 
-    assert (found.fate.verdict, found.fate.given_up_s, found.stops) == (verdict, given_up_s, False)
-    assert why in found.fate.why
+    assert (found.impact.verdict, found.impact.given_up_s, found.stops) == (verdict, given_up_s, False)
+    assert why in found.impact.why
 
 
 def test_after_node_lost_nothing_hangs_and_nothing_waits_for_a_time():
     found = lose(NODES, stateful_set("db", "n1", "n2", claims=True), fenced=True)["db"]
 
-    assert (found.fate.verdict, found.fate.given_up_s) == (Verdict.MOVES, 0)
+    assert (found.impact.verdict, found.impact.given_up_s) == (Verdict.MOVES, 0)
 
 
 @pytest.mark.parametrize(("planes", "told"), [(1, True), (2, True), (3, False)])

@@ -32,11 +32,11 @@ AVOIDS_ZONE = {
 
 
 def judge(*objects, nodes=("n1",), flags=None, unread=(), **facts):
-    """The handling of web's pod on n1, and the fate of web."""
+    """The handling of web's pod on n1, and the impact of web."""
     known = replace(m.facts(NODES, *objects, unread=unread), **facts)
     stages = plan.drained([each] for each in nodes)
     forecast = drains.forecast(known, stages, msgspec.structs.replace(DEFAULTS, **flags or {}))
-    return forecast.handlings["n1"]["shop/web-0"], by_name(forecast)["web"].fate
+    return forecast.handlings["n1"]["shop/web-0"], by_name(forecast)["web"].impact
 
 
 def with_strategy(objects, *, pods=1, **rolling):
@@ -62,9 +62,9 @@ def mounting(source, *, read_only=False, on=("n1",)):
     ],
 )
 def test_a_pod_moves_only_if_no_ready_pod_stays_in_service_or_its_pdb_is_closed(objects, nodes, moves):
-    handling, fate = judge(*objects, nodes=nodes)
+    handling, impact = judge(*objects, nodes=nodes)
 
-    assert (handling.moves_first, handling.obstacle, fate.verdict) == (moves, None, Verdict.MOVES)
+    assert (handling.moves_first, handling.obstacle, impact.verdict) == (moves, None, Verdict.MOVES)
 
 
 @pytest.mark.parametrize(
@@ -96,12 +96,12 @@ def test_a_pod_moves_only_if_no_ready_pod_stays_in_service_or_its_pdb_is_closed(
     ],
 )
 def test_a_pod_at_risk_is_evicted_and_always_overrides_only_the_risks(objects, why, always_moves):
-    handling, fate = judge(*objects)
+    handling, impact = judge(*objects)
     always, _ = judge(*objects, flags={"move_first": "always"})
 
     assert not handling.relabels
     assert why in handling.obstacle.why
-    assert why in fate.why
+    assert why in impact.why
     assert always.moves_first == always_moves
 
 
@@ -136,25 +136,25 @@ def test_a_pod_is_evicted_immediately_if_only_its_own_place_takes_the_replacemen
     rules = {"affinity": m.away_from("web", ZONE), "nodeSelector": {ZONE: "a"}}
     autoscaled = node("n4", zone="a", labels={"karpenter.sh/nodepool": "default"})
 
-    handling, fate = judge(deployment("web", "n1", **rules), autoscaled)
+    handling, impact = judge(deployment("web", "n1", **rules), autoscaled)
 
-    assert (handling.moves_first, handling.has_room, fate.verdict) == (False, True, Verdict.DOWN)
+    assert (handling.moves_first, handling.has_room, impact.verdict) == (False, True, Verdict.DOWN)
 
 
 @pytest.mark.parametrize(("autoscaled", "verdict"), [(True, Verdict.WAITS), (False, Verdict.NEVER)])
 def test_a_pod_without_room_moves_only_with_an_autoscaler(autoscaled, verdict):
-    handling, fate = judge(deployment("web", "n1", cpu="5"), autoscaled=autoscaled)
+    handling, impact = judge(deployment("web", "n1", cpu="5"), autoscaled=autoscaled)
 
-    assert (handling.moves_first, handling.has_room, fate.verdict) == (autoscaled, autoscaled, verdict)
+    assert (handling.moves_first, handling.has_room, impact.verdict) == (autoscaled, autoscaled, verdict)
 
 
 def test_a_pdb_that_needs_all_pods_opens_for_a_move_once_they_are_ready():
     objects = deployment("web", "n1", "n2")
     objects[2]["status"]["conditions"][0]["status"] = "False"
 
-    handling, fate = judge(objects, budget("web", 2, of=2, healthy=1))
+    handling, impact = judge(objects, budget("web", 2, of=2, healthy=1))
 
-    assert (handling.moves_first, fate.verdict) == (True, Verdict.WAITS)
+    assert (handling.moves_first, impact.verdict) == (True, Verdict.WAITS)
 
 
 def test_without_the_list_of_nodes_pods_still_move():
@@ -182,10 +182,10 @@ def test_a_pod_does_not_move_if_other_selectors_are_unknown(unread):
     ],
 )
 def test_the_dry_run_of_a_new_pod_counts_as_far_as_it_holds_for_the_replica_set(message, by, verdict, moves):
-    handling, fate = judge(deployment("web", "n1"), refused_pods={WEB: read_refusal(message)})
+    handling, impact = judge(deployment("web", "n1"), refused_pods={WEB: read_refusal(message)})
 
-    assert (read_refusal(message).by, fate.verdict, handling.moves_first) == (by, verdict, moves)
-    assert bool(fate.stops) == (verdict is Verdict.NEVER)
+    assert (read_refusal(message).by, impact.verdict, handling.moves_first) == (by, verdict, moves)
+    assert bool(impact.stops) == (verdict is Verdict.NEVER)
 
 
 def test_a_webhook_that_is_down_refuses_a_label_change_but_an_api_server_that_is_down_does_not():
@@ -201,10 +201,10 @@ def test_accept_evicts_a_pod_immediately_whose_replacement_is_known_to_be_refuse
 
 
 def test_a_pod_whose_labels_a_policy_protects_is_evicted():
-    handling, fate = judge(deployment("web", "n1"), refused_moves={WEB: read_refusal("denied request: immutable")})
+    handling, impact = judge(deployment("web", "n1"), refused_moves={WEB: read_refusal("denied request: immutable")})
 
-    assert (handling.relabels, fate.verdict) == (False, Verdict.DOWN)
-    assert "immutable" in fate.why
+    assert (handling.relabels, impact.verdict) == (False, Verdict.DOWN)
+    assert "immutable" in impact.why
 
 
 # ---- the labels of Services -----------------------------------------------------------------------------------------
@@ -248,12 +248,12 @@ def test_a_pod_leaves_its_services_by_the_fewest_labels_that_no_policy_uses(serv
 def test_the_forecast_says_why_requests_can_fail_without_a_hook(spec, facts, why):
     made = m.made("v1", "Service", "web", spec={"selector": {"app": "web"}, **spec})
 
-    handling, fate = judge(deployment("web", "n1"), made, **facts)
-    hooked, hooked_fate = judge(deployment("web", "n1", containers=HOOK), made, **facts)
+    handling, impact = judge(deployment("web", "n1"), made, **facts)
+    hooked, hooked_impact = judge(deployment("web", "n1", containers=HOOK), made, **facts)
 
     assert (handling.moves_first, handling.service_labels, hooked.service_labels) == (True, {}, {})
-    assert why in fate.why
-    assert "no downtime" in hooked_fate.why
+    assert why in impact.why
+    assert "no downtime" in hooked_impact.why
 
 
 @pytest.mark.parametrize(
@@ -268,9 +268,9 @@ def test_the_forecast_says_why_requests_can_fail_without_a_hook(spec, facts, why
 def test_with_cilium_a_pod_leaves_only_internal_tcp_services(spec, drops):
     made = m.made("v1", "Service", "web", spec={"selector": {"app": "web"}, **spec})
 
-    handling, fate = judge(deployment("web", "n1"), made, policy_engines=(CILIUM_SOCKET_LB,))
+    handling, impact = judge(deployment("web", "n1"), made, policy_engines=(CILIUM_SOCKET_LB,))
 
-    assert (fate.drops_requests, bool(handling.service_labels)) == (drops, not drops)
+    assert (impact.drops_requests, bool(handling.service_labels)) == (drops, not drops)
 
 
 @pytest.mark.parametrize(
@@ -285,9 +285,9 @@ def test_with_cilium_a_pod_leaves_only_internal_tcp_services(spec, drops):
     ],
 )
 def test_replica_may_drop_requests_unless_it_leaves_its_services(workload, facts, drops):
-    handling, fate = judge(workload, service("web"), **facts)
+    handling, impact = judge(workload, service("web"), **facts)
 
-    assert (fate.drops_requests, "requests may fail" in fate.why) == (drops, drops)
+    assert (impact.drops_requests, "requests may fail" in impact.why) == (drops, drops)
     assert bool(handling.service_labels) is not drops
 
 
@@ -340,10 +340,10 @@ def test_meshes_count_by_their_api_groups_and_other_policies_by_their_kinds():
     ],
 )
 def test_the_data_of_a_host_path_stays_on_the_node(objects):
-    _, fate = judge(*objects)
+    _, impact = judge(*objects)
 
-    assert fate.leaves_data
-    assert fate.why.endswith("stays on n1")
+    assert impact.leaves_data
+    assert impact.why.endswith("stays on n1")
 
 
 def test_an_ephemeral_volume_goes_with_its_pod_and_does_not_block_a_removal():
@@ -351,7 +351,7 @@ def test_an_ephemeral_volume_goes_with_its_pod_and_does_not_block_a_removal():
 
     assert [*found] == ["web"]
     assert not found["web"].stops
-    assert "ephemeral volume data is deleted" in found["web"].fate.why
+    assert "ephemeral volume data is deleted" in found["web"].impact.why
 
 
 @pytest.mark.parametrize(
@@ -363,4 +363,4 @@ def test_a_pod_that_runs_to_completion_is_work_under_any_owner(kind, wait_s, ver
 
     found = drain(NODES, runner, wait_for_jobs_s=wait_s)["runner"]
 
-    assert (found.fate.verdict, found.stops) == (verdict, False)
+    assert (found.impact.verdict, found.stops) == (verdict, False)

@@ -16,7 +16,7 @@ def test_sealed_vault_gets_a_warning_instead_of_an_estimate(on):
     objects = NODES, m.stateful_set("vault", *on, containers=[VAULT])
 
     for found in (drain(*objects)["vault"], lose(*objects, fenced=True)["vault"]):
-        assert (found.fate.gap_s, found.has_side_effects, found.stops) == (None, True, False)
+        assert (found.impact.gap_s, found.has_side_effects, found.stops) == (None, True, False)
         assert not found.drops_requests
         assert "unless auto-unseal" in found.why
 
@@ -36,7 +36,7 @@ def test_manual_step_follows_the_pod_and_its_annotation(containers, annotation, 
 
     found = drain(NODES, m.stateful_set("vault", "n1", containers=containers, annotations=annotations))["vault"]
 
-    assert (found.manual_step, found.fate.gap_s) == (step, None if step else 4.0)
+    assert (found.manual_step, found.impact.gap_s) == (step, None if step else 4.0)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ def test_only_instance_waits_if_its_operator_restarts_it(value, verdict):
     annotations = {"kube-orchestrator.io/restarted-by-operator": value}
     pod = m.pod("queue", "n1", owner=owner, labels={"app": "queue"}, claim="data", annotations=annotations)
 
-    assert drain(NODES, pod, m.volume("data"), m.budget("queue", 1, of=1))["queue"].fate.verdict is verdict
+    assert drain(NODES, pod, m.volume("data"), m.budget("queue", 1, of=1))["queue"].impact.verdict is verdict
 
 
 @pytest.mark.parametrize(("component", "lost"), [("querier", ()), ("ingester", ("/var/loki",))])
@@ -81,7 +81,7 @@ def test_config_directory_that_another_container_fills_is_scratch_space():
 def test_broker_on_a_lost_node_is_stuck_until_the_node_is_fenced(fenced):
     broker = m.pod("kafka-0", "n1", owner=m.owned_by("StrimziPodSet", "kafka", "core.strimzi.io/v1beta2"))
 
-    assert lose(NODES, broker, fenced=fenced)["kafka"].fate.hangs is not fenced
+    assert lose(NODES, broker, fenced=fenced)["kafka"].impact.hangs is not fenced
 
 
 @pytest.mark.parametrize(("needed", "impact"), [(1, "degraded"), (0, "downtime")])
@@ -89,4 +89,4 @@ def test_deployments_of_one_operator_under_one_pdb_count_as_replicas(needed, imp
     common = {"owner": m.owned_by("CephCluster", "ceph", "ceph.rook.io/v1"), "labels": {"app": "osd"}}
     disks = [m.deployment(f"osd-{on}", on, nodeSelector={m.HOSTNAME: on}, **common) for on in ("n1", "n2")]
 
-    assert drain(NODES, *disks, m.budget("osd", needed, of=2))["osd-n1"].impact == impact
+    assert drain(NODES, *disks, m.budget("osd", needed, of=2))["osd-n1"].label == impact

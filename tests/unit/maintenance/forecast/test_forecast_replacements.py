@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.eviction.moved_pods import application
+from orchestrator.maintenance.drain_rules.moved_pods import application
 from orchestrator.maintenance.forecast import drains, plan, replacements
 from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.maintenance.forecast.replacements import RiskKind
@@ -155,7 +155,7 @@ def test_drain_warns_of_a_lowered_quota_and_continues():
 
     found = by_name(drains.forecast(facts, plan.drained([["n1"]]), DEFAULTS))["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.UNKNOWN, False)
+    assert (found.impact.verdict, found.stops) == (Verdict.UNKNOWN, False)
 
 
 def test_csi_volume_has_the_name_under_which_a_node_reports_it():

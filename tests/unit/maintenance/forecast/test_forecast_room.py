@@ -50,9 +50,9 @@ def db(**of):
 def test_a_pod_that_no_node_can_run_is_blocked_with_the_reason(objects, reason):
     found = drain(N1, *objects)["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
-    assert f": {reason} (" in found.fate.why
-    assert found.fate.remedy
+    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert f": {reason} (" in found.impact.why
+    assert found.impact.remedy
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_a_pod_that_no_node_can_run_is_blocked_with_the_reason(objects, reason):
 def test_a_pod_that_a_node_can_run_stops_nothing(objects):
     found = drain(N1, *objects)["db"]
 
-    assert not found.fate.pending
+    assert not found.impact.pending
     assert not found.stops
 
 
@@ -113,7 +113,7 @@ def test_anti_affinity_reaches_the_namespaces_that_it_suggests(term, labels, fit
 
     found = drain(N1, N2, db(affinity=m.away_from("web", **term)), web, m.namespace("other", **labels))["db"]
 
-    assert found.fate.pending is not fits
+    assert found.impact.pending is not fits
 
 
 def test_fewer_domains_than_the_minimum_count_as_an_empty_one():
@@ -121,7 +121,7 @@ def test_fewer_domains_than_the_minimum_count_as_an_empty_one():
 
     found = drain(N1, N2, stateful_set("db", "n1", "n2", topologySpreadConstraints=rule))["db"]
 
-    assert (found.fate.verdict, found.fate.pending) == (Verdict.DOWN, True)
+    assert (found.impact.verdict, found.impact.pending) == (Verdict.DOWN, True)
 
 
 def test_the_reasons_of_all_nodes_are_counted_and_those_that_can_be_fixed_come_first():
@@ -129,14 +129,14 @@ def test_the_reasons_of_all_nodes_are_counted_and_those_that_can_be_fixed_come_f
 
     found = drain(*nodes, stateful_set("db", "n1", "n1", cpu="2"))["db"]
 
-    assert found.fate.why.endswith(f"cpu (2 nodes), {scheduler.TAINT} (1 node), {scheduler.CORDONED} (1 node)")
-    assert "requests" in found.fate.remedy
+    assert found.impact.why.endswith(f"cpu (2 nodes), {scheduler.TAINT} (1 node), {scheduler.CORDONED} (1 node)")
+    assert "requests" in found.impact.remedy
 
 
 def test_pods_do_not_fit_on_a_node_that_is_drained_with_theirs():
     found = drain(N1, N2, db(), nodes=("n1", "n2"))["db"]
 
-    assert found.fate.why.endswith(f": {scheduler.CORDONED} (2 nodes)")
+    assert found.impact.why.endswith(f": {scheduler.CORDONED} (2 nodes)")
 
 
 def test_in_a_large_cluster_the_one_node_with_room_is_found():
@@ -144,8 +144,8 @@ def test_in_a_large_cluster_the_one_node_with_room_is_found():
 
     found = drain(N1, *full, N2, db(cpu="2"), stateful_set("small", "n1"))
 
-    assert not found["db"].fate.pending
-    assert not found["small"].fate.pending
+    assert not found["db"].impact.pending
+    assert not found["small"].impact.pending
 
 
 @pytest.mark.parametrize(
@@ -165,15 +165,15 @@ def test_in_a_large_cluster_the_one_node_with_room_is_found():
 def test_what_only_the_scheduler_knows_is_unknown_and_stops_nothing(objects, unread, why):
     found = drain(N1, N2, *objects, unread=unread)["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.UNKNOWN, False)
-    assert why in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.UNKNOWN, False)
+    assert why in found.impact.why
 
 
 @pytest.mark.parametrize("own", [{"cpu": "3", "preemptionPolicy": "Never"}, {"cpu": "5"}])
 def test_priority_does_not_help_if_the_pod_may_not_preempt_or_would_not_fit(own):
     found = drain(N1, N2, db(priority=10, **own), stateful_set("filler", "n2", cpu="2", priority=-1))["db"]
 
-    assert found.fate.verdict is Verdict.NEVER
+    assert found.impact.verdict is Verdict.NEVER
 
 
 def test_a_pod_whose_room_another_may_take_is_unknown():
@@ -182,16 +182,16 @@ def test_a_pod_whose_room_another_may_take_is_unknown():
 
     found = drain(*nodes, picky, stateful_set("any", "n1", cpu="2"))
 
-    assert (found["db"].fate.verdict, found["db"].stops) == (Verdict.UNKNOWN, False)
-    assert "order" in found["db"].fate.why
-    assert not found["any"].fate.pending
+    assert (found["db"].impact.verdict, found["db"].stops) == (Verdict.UNKNOWN, False)
+    assert "order" in found["db"].impact.why
+    assert not found["any"].impact.pending
 
 
 def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which():
     found = drain(N1, node("n2", room={"cpu": "3"}), db(cpu="2"), stateful_set("cache", "n1", cpu="1500m"))
 
-    assert {(each.fate.verdict, each.stops) for each in found.values()} == {(Verdict.UNKNOWN, True)}
-    assert "Pending" in found["db"].fate.why
+    assert {(each.impact.verdict, each.stops) for each in found.values()} == {(Verdict.UNKNOWN, True)}
+    assert "Pending" in found["db"].impact.why
 
 
 @pytest.mark.parametrize(
@@ -205,5 +205,5 @@ def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which()
 def test_with_an_autoscaler_pods_that_fit_nowhere_wait_for_a_node(autoscaler, budgets):
     found = drain(N1, node("n2", room={"cpu": "1"}), autoscaler, stateful_set("db", "n1", "n1", cpu="2"), budgets)["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
-    assert "autoscaler" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.WAITS, False)
+    assert "autoscaler" in found.impact.why

@@ -2,12 +2,12 @@
 
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.eviction.cordon_steps import Cordon, RestoreCordonState
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, RestoreCordonState
 from orchestrator.maintenance.forecast import plan
 from orchestrator.maintenance.forecast.facts import NodeStage
-from orchestrator.maintenance.machines.add.steps import JoinCluster
-from orchestrator.maintenance.machines.remove import plan as removals
-from orchestrator.maintenance.machines.remove.steps import DeleteNode
+from orchestrator.maintenance.node_membership.add.steps import JoinCluster
+from orchestrator.maintenance.node_membership.remove import plan as removals
+from orchestrator.maintenance.node_membership.remove.steps import DeleteNode
 from tests.fakes.world import FLAGS
 
 

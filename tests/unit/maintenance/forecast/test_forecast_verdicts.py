@@ -7,7 +7,7 @@ import pytest
 from orchestrator.maintenance.forecast import plan
 from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
 from tests.fakes import manifests as m
-from tests.fakes.forecasts import assert_fate, by_name, drain, reboot, remove, through
+from tests.fakes.forecasts import assert_impact, by_name, drain, reboot, remove, through
 from tests.fakes.manifests import HOSTNAME, ZONE, among, budget, deployment, job, node, stateful_set
 
 NODES = [node("n1", zone="a"), node("n2", zone="b"), m.control_plane("cp")]
@@ -21,8 +21,8 @@ DISRUPTED = {"onPodConditions": [{"type": "DisruptionTarget"}]}
 def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_pdb_that_allows_nothing():
     found = drain(NODES, deployment("web", "n1"), budget("web", 1, of=1))["web"]
 
-    assert_fate(found, Verdict.MOVES, "no downtime")
-    assert (found.fate.gap_s, found.stops) == (0, False)
+    assert_impact(found, Verdict.MOVES, "no downtime")
+    assert (found.impact.gap_s, found.stops) == (0, False)
 
 
 @pytest.mark.parametrize(
@@ -40,8 +40,8 @@ def test_the_only_pod_of_a_deployment_moves_unnoticed_even_with_a_pdb_that_allow
 def test_an_only_pod_that_cannot_move_first_is_down_for_as_long_as_it_took_to_start(objects, flags):
     found = drain(NODES, objects, **flags)["web"]
 
-    assert_fate(found, Verdict.DOWN, "only pod", "4s")
-    assert (found.fate.gap_s, found.stops) == (4, False)
+    assert_impact(found, Verdict.DOWN, "only pod", "4s")
+    assert (found.impact.gap_s, found.stops) == (4, False)
 
 
 def test_a_volume_that_several_nodes_mount_lets_a_pod_move_first():
@@ -49,7 +49,7 @@ def test_a_volume_that_several_nodes_mount_lets_a_pod_move_first():
 
     found = drain(NODES, deployment("web", "n1", "n1", claim="data"), shared)["web"]
 
-    assert found.fate.gap_s == 0
+    assert found.impact.gap_s == 0
 
 
 def test_a_pod_that_got_ready_long_after_its_creation_reports_no_time():
@@ -58,7 +58,7 @@ def test_a_pod_that_got_ready_long_after_its_creation_reports_no_time():
 
     found = drain(NODES, controller, restarted)["db"]
 
-    assert (found.fate.verdict, found.fate.gap_s) == (Verdict.DOWN, None)
+    assert (found.impact.verdict, found.impact.gap_s) == (Verdict.DOWN, None)
 
 
 def test_a_pod_that_got_ready_in_the_second_of_its_creation_is_missed_anyway():
@@ -67,20 +67,20 @@ def test_a_pod_that_got_ready_in_the_second_of_its_creation_is_missed_anyway():
 
     found = drain(NODES, controller, quick)["db"]
 
-    assert found.fate.gap_s == 1
+    assert found.impact.gap_s == 1
 
 
 def test_the_gap_of_a_job_includes_its_back_off():
     found = drain(NODES, m.job("import", "n1"))["import"]
 
-    assert found.fate.gap_s == 10 + 4
+    assert found.impact.gap_s == 10 + 4
 
 
 def test_pods_go_in_rounds_of_their_pdb():
     found = drain(NODES, stateful_set("db", *["n1"] * 5, "n2"), budget("db", 4, of=6))["db"]
 
-    assert_fate(found, Verdict.MOVES, "4s", "3 rounds")
-    assert (found.fate.rounds, len(found.fates)) == (3, 5)
+    assert_impact(found, Verdict.MOVES, "4s", "3 rounds")
+    assert (found.impact.rounds, len(found.impacts)) == (3, 5)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_pods_go_in_rounds_of_their_pdb():
     ],
 )
 def test_a_workload_that_is_all_on_the_node_is_down_if_nothing_holds_some_pods_back(budgets, flags, verdict):
-    assert drain(NODES, stateful_set("db", "n1", "n1"), budgets, **flags)["db"].fate.verdict is verdict
+    assert drain(NODES, stateful_set("db", "n1", "n1"), budgets, **flags)["db"].impact.verdict is verdict
 
 
 def test_a_database_with_a_local_volume_has_downtime_and_stops_nothing():
@@ -102,7 +102,7 @@ def test_a_database_with_a_local_volume_has_downtime_and_stops_nothing():
 
     found = drain(NODES, stateful_set("db", "n1", "n2", claims=True), volumes, budget("db", 1, of=2))["db"]
 
-    assert_fate(found, Verdict.DOWN, "volume", "n1", "other pods")
+    assert_impact(found, Verdict.DOWN, "volume", "n1", "other pods")
     assert not found.stops
 
 
@@ -112,40 +112,43 @@ def test_a_pod_that_an_operator_keeps_on_its_node_has_downtime():
 
     found = drain(NODES, *disks)
 
-    assert_fate(found["osd-n1"], Verdict.DOWN, "CephCluster rook", "n1")
+    assert_impact(found["osd-n1"], Verdict.DOWN, "CephCluster rook", "n1")
 
 
 def test_the_drain_of_the_only_worker_is_not_stopped():
     found = drain(node("n1"), m.control_plane("cp"), deployment("web", "n1", "n1"))["web"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.DOWN, False)
-    assert found.fate.pending
-    assert "until n1" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.DOWN, False)
+    assert found.impact.pending
+    assert "until n1" in found.impact.why
 
 
 def test_a_pod_that_fits_only_on_its_node_is_blocked_in_a_drain_and_has_downtime_in_a_reboot():
     objects = [*NODES, *deployment("web", "n1", nodeSelector={HOSTNAME: "n1"})]
 
-    assert (drain(objects)["web"].fate.verdict, reboot(objects)["web"].fate.verdict) == (Verdict.NEVER, Verdict.DOWN)
+    assert (drain(objects)["web"].impact.verdict, reboot(objects)["web"].impact.verdict) == (
+        Verdict.NEVER,
+        Verdict.DOWN,
+    )
 
 
 def test_a_node_that_was_cordoned_before_its_reboot_takes_no_pod_afterwards():
     nodes = [node("n1", unschedulable=True), node("n2")]
 
-    assert reboot(nodes, deployment("web", "n1", nodeSelector={HOSTNAME: "n1"}))["web"].fate.verdict is Verdict.NEVER
+    assert reboot(nodes, deployment("web", "n1", nodeSelector={HOSTNAME: "n1"}))["web"].impact.verdict is Verdict.NEVER
 
 
 def test_nobody_misses_a_pod_that_is_not_ready():
     found = drain(NODES, stateful_set("db", "n1", ready=False))["db"]
 
-    assert_fate(found, Verdict.MOVES, "not Ready")
+    assert_impact(found, Verdict.MOVES, "not Ready")
 
 
 def test_a_pod_that_an_earlier_drain_began_to_move_is_not_lost():
     record = {"replicaSet": "web-5d9c", "labels": {"pod-template-hash": "5d9c"}, "serving": 1, "run": "r", "at": 0}
     left = m.pod("web-old", "n1", labels={"app": "web"}, annotations={"kube-orchestrator.io/move": json.dumps(record)})
 
-    assert drain(NODES, deployment("web", "n2"), left)["web"].fate.verdict is Verdict.MOVES
+    assert drain(NODES, deployment("web", "n2"), left)["web"].impact.verdict is Verdict.MOVES
 
 
 def test_only_the_selected_pods_are_forecast():
@@ -158,9 +161,9 @@ def test_only_the_selected_pods_are_forecast():
 def test_a_pdb_that_requires_all_pods_blocks_with_a_hint():
     found = drain(NODES, stateful_set("db", "n1", "n2"), budget("db", 2, of=2))["db"]
 
-    assert (found.fate.verdict, found.flags) == (Verdict.NEVER, ("--despite shop/db",))
-    assert_fate(found, Verdict.NEVER, "PDB db (minAvailable: 2)", "2 of 2")
-    assert "replica" in found.fate.remedy
+    assert (found.impact.verdict, found.flags) == (Verdict.NEVER, ("--despite shop/db",))
+    assert_impact(found, Verdict.NEVER, "PDB db (minAvailable: 2)", "2 of 2")
+    assert "replica" in found.impact.remedy
 
 
 @pytest.mark.parametrize(
@@ -169,7 +172,7 @@ def test_a_pdb_that_requires_all_pods_blocks_with_a_hint():
 def test_a_verdict_or_a_workload_can_be_accepted(despite, stops):
     found = drain(NODES, stateful_set("db", "n1"), budget("db", 1, of=1), despite=despite)["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, stops)
+    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, stops)
 
 
 def test_a_pdb_that_waits_for_a_pod_that_fits_nowhere_is_blocked_even_in_a_reboot():
@@ -177,8 +180,8 @@ def test_a_pdb_that_waits_for_a_pod_that_fits_nowhere_is_blocked_even_in_a_reboo
 
     found = reboot(NODES[:2], web, budget("web", 3, of=4), move_first="never")["web"]
 
-    assert_fate(found, Verdict.NEVER, "PDB web (minAvailable: 3)", "topology spread")
-    assert "nodeTaintsPolicy: Honor" in found.fate.remedy
+    assert_impact(found, Verdict.NEVER, "PDB web (minAvailable: 3)", "topology spread")
+    assert "nodeTaintsPolicy: Honor" in found.impact.remedy
 
 
 def test_the_second_of_two_nodes_with_local_volumes_is_blocked_in_a_drain_and_fine_in_a_reboot():
@@ -187,14 +190,14 @@ def test_the_second_of_two_nodes_with_local_volumes_is_blocked_in_a_drain_and_fi
 
     drained, rebooted = drain(objects, nodes=("n1", "n2"))["db"], reboot(objects, nodes=("n1", "n2"))["db"]
 
-    assert [fate.verdict for fate in drained.fates] == [Verdict.DOWN, Verdict.NEVER]
-    assert [fate.verdict for fate in rebooted.fates] == [Verdict.DOWN, Verdict.DOWN]
+    assert [impact.verdict for impact in drained.impacts] == [Verdict.DOWN, Verdict.NEVER]
+    assert [impact.verdict for impact in rebooted.impacts] == [Verdict.DOWN, Verdict.DOWN]
 
 
 def test_a_pdb_that_waits_for_a_pod_of_another_scheduler_is_unknown():
     db = stateful_set("db", "n1", "n1", cpu="5", schedulerName="volcano")
 
-    assert {f.verdict for f in drain(NODES, db, budget("db", 1, of=2))["db"].fates} == {Verdict.UNKNOWN}
+    assert {f.verdict for f in drain(NODES, db, budget("db", 1, of=2))["db"].impacts} == {Verdict.UNKNOWN}
 
 
 def test_a_pdb_waits_for_the_pods_that_are_not_ready():
@@ -203,8 +206,8 @@ def test_a_pdb_waits_for_the_pods_that_are_not_ready():
 
     found = drain(NODES, controller, here, there, budget("db", 1, of=2, healthy=1))["db"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.WAITS, False)
-    assert "db-1 (CrashLoopBackOff)" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.WAITS, False)
+    assert "db-1 (CrashLoopBackOff)" in found.impact.why
 
 
 @pytest.mark.parametrize(
@@ -219,8 +222,8 @@ def test_a_pdb_waits_for_the_pods_that_are_not_ready():
 def test_a_pod_that_is_not_ready_goes_as_the_eviction_api_lets_it(rule, phase, verdict):
     found = drain(NODES, stateful_set("db", "n1", "n2", ready=False, phase=phase), rule)["db"]
 
-    assert found.fate.verdict is verdict
-    assert ("AlwaysAllow" in found.fate.remedy) == (verdict is Verdict.WAITS)
+    assert found.impact.verdict is verdict
+    assert ("AlwaysAllow" in found.impact.remedy) == (verdict is Verdict.WAITS)
 
 
 @pytest.mark.parametrize(
@@ -234,7 +237,7 @@ def test_a_pod_that_is_not_ready_goes_as_the_eviction_api_lets_it(rule, phase, v
 def test_a_closed_pdb_of_an_operator_waits_because_the_operator_opens_it_after_the_cordon(objects):
     [found] = drain(NODES, objects).values()
 
-    assert_fate(found, Verdict.WAITS, "PDB db", "operator", "Cluster main")
+    assert_impact(found, Verdict.WAITS, "PDB db", "operator", "Cluster main")
 
 
 @pytest.mark.parametrize(("asks", "verdict"), [(True, Verdict.WAITS), (False, Verdict.NEVER)])
@@ -243,20 +246,20 @@ def test_responders_that_are_asked_may_move_a_pod_past_its_closed_pdb(asks, verd
 
     found = drain(NODES, db, budget("db", 1, of=1), eviction_requests=asks)["db"]
 
-    assert found.fate.verdict is verdict
-    assert ("example.com/switchover" in found.fate.why) is asks
+    assert found.impact.verdict is verdict
+    assert ("example.com/switchover" in found.impact.why) is asks
 
 
 def test_a_pdb_whose_pods_are_not_all_created_waits_for_them():
     found = drain(NODES, deployment("web", "n1", strategy="Recreate", wanted=3), budget("web", 1, of=1))["web"]
 
-    assert_fate(found, Verdict.WAITS, "PDB web", "2 missing pods")
+    assert_impact(found, Verdict.WAITS, "PDB web", "2 missing pods")
 
 
 def test_a_pdb_that_is_not_counted_yet_waits_for_its_controller():
     found = drain(NODES, deployment("web", "n1"), budget("web", 0, of=0, observed=False))["web"]
 
-    assert_fate(found, Verdict.WAITS, "PDB web", "status")
+    assert_impact(found, Verdict.WAITS, "PDB web", "status")
 
 
 def test_a_pdb_over_pods_without_a_controller_lets_only_some_go():
@@ -272,7 +275,7 @@ def test_two_pdbs_block_whatever_the_flags():
 
     found = drain(NODES, stateful_set("db", "n1", "n2"), budgets, despite=("never",))["db"]
 
-    assert (found.fate.verdict, found.flags) == (Verdict.NEVER, ())
+    assert (found.impact.verdict, found.flags) == (Verdict.NEVER, ())
     assert found.refusals
 
 
@@ -281,13 +284,13 @@ def test_a_pdb_of_another_namespace_or_without_a_selector_keeps_nothing():
 
     found = drain(NODES, deployment("web", "n1", strategy="Recreate", namespace="other"), budgets)["web"]
 
-    assert found.fate.verdict is Verdict.DOWN
+    assert found.impact.verdict is Verdict.DOWN
 
 
 def test_a_pod_that_has_to_move_first_and_fits_nowhere_is_blocked_even_in_a_reboot():
     found = reboot(NODES, deployment("web", "n1", cpu="5"), move_first="always")["web"]
 
-    assert_fate(found, Verdict.NEVER, "--move-first always", "cpu")
+    assert_impact(found, Verdict.NEVER, "--move-first always", "cpu")
 
 
 def test_pods_do_not_move_first_if_deployments_cannot_be_read():
@@ -295,7 +298,7 @@ def test_pods_do_not_move_first_if_deployments_cannot_be_read():
 
     forecast = through(plan.drained([["n1"]]), objects, unread=("deployments", "workloads"))
 
-    assert "its Deployment could not be read" in by_name(forecast)["web"].fate.why
+    assert "its Deployment could not be read" in by_name(forecast)["web"].impact.why
     assert len(forecast.notes) == 1
     assert "Jobs" in forecast.notes[0]
     assert "Deployments" in forecast.notes[0]
@@ -310,16 +313,16 @@ NOT_OWN = {"namespaceSelector": among("kubernetes.io/metadata.name", "shop", ope
 def test_the_only_pod_of_a_webhook_that_admits_its_own_pods_is_blocked():
     found = reboot(NODES, HOOK, m.webhook("hook"))["hook"]
 
-    assert (found.fate.verdict, found.stops) == (Verdict.NEVER, True)
-    assert "hook.example.com" in found.fate.why
+    assert (found.impact.verdict, found.stops) == (Verdict.NEVER, True)
+    assert "hook.example.com" in found.impact.why
 
 
 @pytest.mark.parametrize("hook", [NOT_OWN, {"objectSelector": among("app", "hook", operator="NotIn")}])
 def test_a_webhook_that_spares_its_own_pods_has_downtime_that_also_stops_pod_creation(hook):
     found = drain(NODES, HOOK, m.webhook("hook", **hook))["hook"]
 
-    assert found.fate.verdict is Verdict.DOWN
-    assert "hook.example.com" in found.fate.why
+    assert found.impact.verdict is Verdict.DOWN
+    assert "hook.example.com" in found.impact.why
 
 
 @pytest.mark.parametrize(
@@ -327,7 +330,7 @@ def test_a_webhook_that_spares_its_own_pods_has_downtime_that_also_stops_pod_cre
     [({"matchConditions": [{"name": "x"}]}, ()), ({"namespaceSelector": among("policy", "on")}, ("namespaces",))],
 )
 def test_a_webhook_whose_reach_is_not_known_is_unknown(hook, unread):
-    assert drain(NODES, HOOK, m.webhook("hook", **hook), unread=unread)["hook"].fate.verdict is Verdict.UNKNOWN
+    assert drain(NODES, HOOK, m.webhook("hook", **hook), unread=unread)["hook"].impact.verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.parametrize(
@@ -345,7 +348,7 @@ def test_a_webhook_whose_reach_is_not_known_is_unknown(hook, unread):
 def test_a_webhook_that_is_not_needed_or_keeps_answering_is_not_mentioned(objects):
     found = drain(NODES, objects)["hook"]
 
-    assert "webhook" not in found.fate.why
+    assert "webhook" not in found.impact.why
 
 
 # ---- lost -----------------------------------------------------------------------------------------------------------
@@ -355,14 +358,14 @@ def test_a_webhook_that_is_not_needed_or_keeps_answering_is_not_mentioned(object
 def test_a_pod_without_a_controller_is_lost_and_needs_kubectls_flag_alone(force, flags):
     found = drain(NODES, m.pod("shell", "n1"), force=force)["shell"]
 
-    assert_fate(found, Verdict.LOST, "no controller")
+    assert_impact(found, Verdict.LOST, "no controller")
     assert found.flags == flags
 
 
 def test_empty_dirs_need_kubectls_flag():
     found = drain(NODES, deployment("web", "n1", volumes=[{"emptyDir": {}}]))["web"]
 
-    assert (found.fate.verdict, found.flags) == (Verdict.MOVES, ("--delete-emptydir-data",))
+    assert (found.impact.verdict, found.flags) == (Verdict.MOVES, ("--delete-emptydir-data",))
 
 
 @pytest.mark.parametrize(
@@ -387,9 +390,9 @@ def test_empty_dirs_need_kubectls_flag():
 def test_a_job_that_may_not_fail_is_lost_and_force_does_not_accept_that(objects, flags, rule):
     found = drain(NODES, objects, force=True, **flags)["import"]
 
-    assert_fate(found, Verdict.LOST, "3h", rule)
+    assert_impact(found, Verdict.LOST, "3h", rule)
     assert found.stops
-    assert "--wait-for-jobs" in found.fate.remedy
+    assert "--wait-for-jobs" in found.impact.remedy
 
 
 @pytest.mark.parametrize(
@@ -404,13 +407,13 @@ def test_a_job_that_may_not_fail_is_lost_and_force_does_not_accept_that(objects,
 def test_another_job_starts_again(objects):
     found = drain(NODES, objects)["import"]
 
-    assert_fate(found, Verdict.MOVES, "Job", "3h")
+    assert_impact(found, Verdict.MOVES, "Job", "3h")
 
 
 def test_a_job_that_is_waited_for_is_not_lost():
     found = drain(NODES, job("import", "n1", backoffLimit=0), wait_for_jobs_s=7200.0)["import"]
 
-    assert_fate(found, Verdict.WAITS, "2h", "3h")
+    assert_impact(found, Verdict.WAITS, "2h", "3h")
 
 
 def test_a_job_that_is_waited_for_needs_no_flag_for_its_empty_dir():
@@ -421,13 +424,13 @@ def test_a_job_that_is_waited_for_needs_no_flag_for_its_empty_dir():
 
 
 def test_a_job_that_cannot_be_read_is_unknown():
-    assert drain(NODES, job("import", "n1"), unread=("workloads",))["import"].fate.verdict is Verdict.UNKNOWN
+    assert drain(NODES, job("import", "n1"), unread=("workloads",))["import"].impact.verdict is Verdict.UNKNOWN
 
 
 def test_a_job_that_may_be_evicted_once_more_is_unknown_where_it_may_be_hit_twice():
     found = reboot(NODES, node("n3"), job("import", "n1", backoffLimit=1), nodes=("n1", "n2"))["import"]
 
-    assert_fate(found, Verdict.UNKNOWN, "drained later")
+    assert_impact(found, Verdict.UNKNOWN, "drained later")
 
 
 @pytest.mark.parametrize(
@@ -441,14 +444,14 @@ def test_a_job_that_may_be_evicted_once_more_is_unknown_where_it_may_be_hit_twic
 def test_data_on_the_disk_of_a_node_that_is_removed_are_lost(volume):
     found = remove(NODES, stateful_set("db", "n1", claims=True), volume)["db"]
 
-    assert_fate(found, Verdict.LOST, "PVC db-0", "n1")
-    assert (len(found.fates), found.stops) == (1, True)
+    assert_impact(found, Verdict.LOST, "PVC db-0", "n1")
+    assert (len(found.impacts), found.stops) == (1, True)
 
 
 def test_unused_local_volumes_are_lost_with_a_removed_node():
     found = remove(NODES, m.local_volume("archive", "n1"), deployment("web", "n2"))["archive"]
 
-    assert (found.identity.kind, found.fate.verdict) == ("PersistentVolumeClaim", Verdict.LOST)
+    assert (found.identity.kind, found.impact.verdict) == ("PersistentVolumeClaim", Verdict.LOST)
 
 
 @pytest.mark.parametrize(
@@ -485,7 +488,7 @@ def test_other_volumes_are_not_lost_with_the_node(volume):
 def test_what_stays_or_comes_back_stops_nothing(objects, why):
     [found] = drain(NODES, objects).values()
 
-    assert_fate(found, Verdict.STAYS, why)
+    assert_impact(found, Verdict.STAYS, why)
     assert found.flags == ()
 
 
@@ -505,7 +508,7 @@ REPLACED = [NodeStage(replaced=("n1",), cordoned=("n1",), drained=("n1",), remov
 def test_a_new_node_is_like_the_old_one_with_its_daemons_but_has_another_name(own, verdict):
     objects = [*NODES, *deployment("web", "n1", **own), *m.daemon_set("logs", "n1", cpu="1")]
 
-    assert by_name(through(REPLACED, objects))["web"].fate.verdict is verdict
+    assert by_name(through(REPLACED, objects))["web"].impact.verdict is verdict
 
 
 def test_a_node_can_run_no_pods_before_it_joins():
@@ -513,4 +516,4 @@ def test_a_node_can_run_no_pods_before_it_joins():
 
     found = by_name(through(stages, node("n1", room={"cpu": "1"}), node("n2"), deployment("web", "n2", cpu="2")))["web"]
 
-    assert found.fate.why.endswith("cpu (1 node), cordoned (1 node)")
+    assert found.impact.why.endswith("cpu (1 node), cordoned (1 node)")

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from orchestrator.engine import event_log
-from orchestrator.engine.event_log import FILE, MOST_BYTES, EventLog
+from orchestrator.engine.event_log import FILE, MAX_BYTES, EventLog
 from orchestrator.engine.events import Event
 from tests.fakes.sink import Recorder
 from tests.unit.maintenance.reports.conftest import DRAIN, waiting
@@ -55,14 +55,14 @@ def test_an_unchanged_wait_is_saved_once_a_minute(log, clock, tmp_path):
 
 def test_the_file_does_not_grow_beyond_its_limit(log, tmp_path):
     for _ in range(4):
-        log.emit(Event("kubeadm.said", {"line": "x" * (MOST_BYTES // 3)}))
+        log.emit(Event("kubeadm.said", {"line": "x" * (MAX_BYTES // 3)}))
 
     assert len(event_log.read(tmp_path)) == 2
-    assert (tmp_path / FILE).stat().st_size <= MOST_BYTES
+    assert (tmp_path / FILE).stat().st_size <= MAX_BYTES
 
 
 def test_full_file_still_records_the_recovery_of_a_workload(log, tmp_path):
-    log.emit(Event("kubeadm.said", {"line": "x" * (MOST_BYTES - 200)}))
+    log.emit(Event("kubeadm.said", {"line": "x" * (MAX_BYTES - 200)}))
     log.emit(Event("kubeadm.said", {"line": "x" * 200}))
     log.emit(Event("availability.back", {"kind": "Deployment", "name": "shop/web" * 40}))
 

@@ -38,13 +38,13 @@ def test_a_message_is_escaped_as_the_runner_reads_it():
 
 
 def test_a_summary_without_room_stays_as_it_is(run, summary):
-    summary.write_bytes(b"x" * (github.MOST_BYTES - 10))
+    summary.write_bytes(b"x" * (github.MAX_BYTES - 10))
 
     done = run("cordon", "n1")
 
     assert done.code == 0
     assert "orchestrator runs show cordon-" in done.err
-    assert summary.stat().st_size == github.MOST_BYTES - 10
+    assert summary.stat().st_size == github.MAX_BYTES - 10
 
 
 def test_a_summary_that_cannot_be_written_changes_no_exit_code(run, summary):

@@ -9,15 +9,15 @@ from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.checks import preflight
-from orchestrator.maintenance.checks.model import CheckResult, HealthCheck, old_problems
+from orchestrator.maintenance.custom_checks import preflight
+from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck, old_problems
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.eviction import interrupts
+from orchestrator.maintenance.drain_rules import interrupts
 from orchestrator.maintenance.findings import refuse_unaccepted
+from orchestrator.maintenance.host_updates.host_command import HostCommand, has_version, skew_findings
+from orchestrator.maintenance.host_updates.options import SystemOptions
+from orchestrator.maintenance.host_updates.plan import HostTask, system, undo_command
 from orchestrator.maintenance.rolling.safeguards import Safeguards, describe
-from orchestrator.maintenance.system.host_command import HostCommand, has_version, skew_findings
-from orchestrator.maintenance.system.options import SystemOptions
-from orchestrator.maintenance.system.plan import HostTask, system, undo_command
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import drain
 from tests.fakes.world import FLAGS

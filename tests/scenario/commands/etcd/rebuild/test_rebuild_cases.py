@@ -27,10 +27,10 @@ from orchestrator.commands.etcd.restore.command import clear
 from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
+from orchestrator.maintenance.backup_store import encryption, records
+from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository
-from orchestrator.maintenance.snapshots.snapshot import Peer
-from orchestrator.maintenance.storage import encryption, records
-from orchestrator.maintenance.storage.records import Part, Record
+from orchestrator.maintenance.snapshot_format.snapshot import Peer
 from tests.fakes.encryption import NEW, SECRET, configuration, encrypted
 from tests.fakes.newmachines import NewMachine, NewMachines
 from tests.fakes.recoverysets import answer, archive, snapshot, texts

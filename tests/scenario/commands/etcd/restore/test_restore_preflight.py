@@ -13,7 +13,7 @@ from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import ApiForbidden, Refused
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.snapshots.snapshot import examine
+from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes import boltfiles
 from tests.fakes.encryption import NEW, OLD, PLAIN, SECRET, configuration, encrypted, provider
 from tests.fakes.prerequisites import prerequisites

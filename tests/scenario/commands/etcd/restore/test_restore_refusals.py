@@ -10,10 +10,10 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore.command import RestoreOptions
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
+from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
 from orchestrator.maintenance.etcd.hosts import EtcdHost, Place
-from orchestrator.maintenance.storage.catalogue import StoredSnapshot
-from orchestrator.maintenance.storage.records import Part, Record
 
 PLACE = Place("/var/lib/etcd", "0:0", "700", mount=False, disk=Disk("/", 1, 1), size_bytes=1)
 HOST = EtcdHost("cp-1", "static pod", flags={"data-dir": "/var/lib/etcd"}, place=PLACE)

@@ -20,7 +20,7 @@ from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, FactUnreadable, HostError
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
-from tests.fakes.controlplanehost import DATA, MOST, ControlPlaneHost
+from tests.fakes.controlplanehost import DATA, MAX_CALLS, ControlPlaneHost
 from tests.fakes.matrix import sample, variants
 from tests.fakes.restores import restore_plan
 from tests.fakes.time import FakeClock
@@ -93,7 +93,7 @@ class Restored:
             yield call
             if over:
                 break
-        assert 1 < call < MOST - 1
+        assert 1 < call < MAX_CALLS - 1
 
     def do(self, steps):
         for step in steps:
@@ -415,7 +415,7 @@ def test_kubelet_that_stops_static_pods_itself_keeps_running(tmp_path):
 def test_undo_of_an_interrupted_stop_leaves_no_kubelet_stopped(tmp_path):
     reference = Restored(tmp_path / "0")
     [*before, stop] = reference.steps("restore.stop")[: len(reference.steps("restore.stop"))]
-    for call in range(1, MOST):
+    for call in range(1, MAX_CALLS):
         restored = Restored(tmp_path / str(call))
         restored.do(before)
         if restored.apply(stop, killed_at=call):

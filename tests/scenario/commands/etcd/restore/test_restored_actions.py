@@ -14,9 +14,9 @@ from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import ApiForbidden, ApiUnreachable, HostUnreachable
 from orchestrator.kube.model import LeaseRenewal, Node, OwnerRef, Pod, Workload
+from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
-from orchestrator.maintenance.snapshots import diff
-from orchestrator.maintenance.storage import records
+from orchestrator.maintenance.snapshot_format import diff
 from tests.fakes import steps
 from tests.fakes.boltfiles import Keys, snapshot
 from tests.fakes.restores import restore_plan

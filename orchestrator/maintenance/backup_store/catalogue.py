@@ -1,0 +1,81 @@
+"""List what a destination holds: records, the state of their files, and files without a record."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+from orchestrator.cluster.stores import ReadOnlyStore, StoreEntry
+from orchestrator.errors import SnapshotInvalid
+from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backup_store.foreign_snapshots import looks_like_snapshot
+from orchestrator.maintenance.backup_store.records import Record
+
+#: How many records are read in parallel. In an object store, each one is a separate request.
+AT_ONCE = 8
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSnapshot:
+    record: Record
+    url: str
+    file: str  # the file name of its record there
+    wrong: str = ""  # how its files differ from the record; "" if all exist and have the right size
+
+    @property
+    def files(self) -> tuple[str, ...]:
+        """All file names, the record last, so that a partly deleted snapshot is still listed and gets deleted later."""
+        return (*(part.file for part in self.record.files), self.file)
+
+
+@dataclass(frozen=True, slots=True)
+class Catalogue:
+    """The contents of one destination."""
+
+    url: str
+    snapshots: tuple[StoredSnapshot, ...]  # those with a record, newest first
+    unread: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
+    strays: tuple[str, ...] = ()  # data files without a record
+    #: Snapshots from other tools, newest first. Commands accept their file names.
+    unrecorded: tuple[StoreEntry, ...] = ()
+
+
+def read(store: ReadOnlyStore) -> Catalogue:
+    """Read all records of a destination, and compare them with its files."""
+    files = store.names()
+    sizes = {file.name: file.size_bytes for file in files}
+    record_files = [name for name in sizes if name.endswith(records.RECORD)]
+    with ThreadPoolExecutor(AT_ONCE, "catalogue") as pool:
+        results = list(pool.map(lambda name: _read_record(store, name), record_files))
+    valid = [(name, result) for name, result in zip(record_files, results, strict=True) if isinstance(result, Record)]
+    snapshots = (StoredSnapshot(record, store.url, name, _problem(record, sizes)) for name, record in valid)
+    recorded = {part.file for _, record in valid for part in record.files}
+    others = [file for file in files if file.name not in recorded]
+    foreign = (f for f in others if not records.is_snapshot_name(f.name) and looks_like_snapshot(f.name))
+    return Catalogue(
+        store.url,
+        snapshots=tuple(sorted(snapshots, key=lambda s: (-s.record.at, s.record.name))),
+        unread=tuple(result for result in results if isinstance(result, tuple)),
+        strays=tuple(sorted(f.name for f in others if records.DATA in f.name or records.RECOVERY in f.name)),
+        unrecorded=tuple(sorted(foreign, key=lambda f: (-f.modified, f.name))),
+    )
+
+
+def _read_record(store: ReadOnlyStore, name: str) -> Record | tuple[str, str] | None:
+    """Return a record, or its name and why it is not valid; None for a JSON file from another tool."""
+    try:
+        content = store.get_bytes(name)
+        return records.decode(content, name, store.url) if records.is_record(content) else None
+    except SnapshotInvalid as err:
+        return name, str(err)
+
+
+def _problem(record: Record, sizes: dict[str, int]) -> str:
+    for part in record.files:
+        if part.file not in sizes:
+            return f"{part.file} is missing"
+        if sizes[part.file] != part.size_bytes:
+            return f"{part.file} has {sizes[part.file]} bytes, not {part.size_bytes}"
+    if record.prefixes and not record.of_kubernetes:
+        return f"{record.name} contains no Kubernetes keys: it comes from a different etcd"
+    return ""

@@ -1,0 +1,146 @@
+"""Read the URL of a backup destination, and open the store behind it."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from orchestrator.cluster.stores import Store
+from orchestrator.engine.host import Host
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.backup_store.destinations.base import is_plain
+from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backup_store.destinations.host import HostStore
+from orchestrator.maintenance.backup_store.destinations.object_store import CREDENTIALS, ObjectStore
+from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
+from orchestrator.maintenance.backup_store.records import DATA
+
+_OBJECT_STORES = ("s3", "gs", "az", "abfs")
+_SCHEME = re.compile(r"([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
+_ON_A_NODE = re.compile(r"(?P<node>[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?):(?P<path>.*)", re.DOTALL)
+_SFTP_FORM = "sftp://[USER@]HOST[:PORT]/DIR"
+_FORMS = (
+    f"use a directory, file:///DIR, {_SFTP_FORM}, NODE:/DIR,"
+    " s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or abfs://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    url: str  # the directory, for `open_store`
+    file: str  # the name of a single plain file; "" for a directory of backups
+
+
+def parse_destination(text: str) -> Destination:
+    """Parse a destination. One that ends in `.db` is a single plain file that etcdutl can restore."""
+    return Destination(*split_file(text)) if text.endswith(DATA) else Destination(text, "")
+
+
+def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
+    """Open the store of a URL; `_FORMS` lists the forms. Nothing is connected before the first use.
+
+    `host` returns the host of `sftp://[USER@]HOST[:PORT]` or of a node's name; None if hosts cannot be reached.
+    `sftp://HOST/~/DIR` is in the user's home directory.
+    """
+    if not url.strip() or "\0" in url or "\n" in url:
+        raise BadUsage("the destination is empty or contains control characters", remedy=_FORMS)
+    if match := _SCHEME.match(url):
+        scheme = match[1].lower()
+        _check_no_credentials(url, scheme)
+        if scheme in _OBJECT_STORES:
+            return ObjectStore(url)
+        if scheme == "file":
+            return DirectoryStore(_file_url_path(url))
+        if scheme == "sftp":
+            return _sftp_store(url, host)
+        raise BadUsage(f"unknown destination type {scheme}://", remedy=_FORMS)
+    if match := match_node_path(url):
+        node, path = match["node"], match["path"]
+        if not path.startswith("/") or path.startswith("//") or not path.strip("/"):
+            raise BadUsage(
+                f"{url} is not a valid NODE:/DIR or URL",
+                remedy=f"use {node}:/DIR for a directory on node {node}, or ./{url} for a local one",
+            )
+        return HostStore(_find_host(host, node, url), path, url, sudo=True)
+    return DirectoryStore(Path(url).expanduser())
+
+
+def match_node_path(text: str) -> re.Match[str] | None:
+    """Match `NODE:PATH`; the groups are `node` and `path`."""
+    return None if _SCHEME.match(text) or text.startswith(("/", ".", "~")) else _ON_A_NODE.fullmatch(text)
+
+
+def is_remote_file(text: str) -> bool:
+    """Check whether a text refers to a remote file, such as `cp-1:/opt/backup/etcd.db`."""
+    match = match_node_path(text)
+    return bool(_SCHEME.match(text) or (match and match["path"].startswith("/")))
+
+
+def missing_directory(text: str) -> Path | None:
+    """Return a destination's local directory, if it does not exist."""
+    if parse_destination(text).file:
+        return None
+    if text.lower().startswith("file://"):
+        path = _file_url_path(text)
+    elif is_remote_file(text):
+        return None
+    else:
+        path = Path(text).expanduser()
+    return None if path.exists() else path
+
+
+def split_file(text: str) -> tuple[str, str]:
+    """Split the URL of a file into the URL of its store and the file name."""
+    path, mark, query = text.partition("?") if _SCHEME.match(text) else (text, "", "")
+    directory, slash, name = path.rpartition("/")
+    if not is_plain(name) or directory.endswith(":/"):
+        raise BadUsage(f"{text} has no file name", remedy="use DESTINATION/NAME.db")
+    if not slash:
+        return ".", name
+    return (directory + "/" if not directory or directory.endswith(":") else directory) + mark + query, name
+
+
+def subdirectory(url: str, name: str) -> str:
+    path, mark, query = url.partition("?") if _SCHEME.match(url) else (url, "", "")
+    return f"{path.rstrip('/')}/{name}{mark}{query}"
+
+
+def _check_no_credentials(url: str, scheme: str) -> None:
+    """Raise BadUsage if a URL has a password in it. The error does not repeat the password."""
+    authority = url.partition("://")[2].partition("/")[0]
+    user, at, _ = authority.rpartition("@")
+    if at and (":" in user or scheme not in ("sftp", "az", "abfs")):
+        remedies = CREDENTIALS | {"sftp": "use an SSH key, or an agent", "abfs": CREDENTIALS["az"]}
+        raise BadUsage(
+            f"a destination must not contain credentials, but this {scheme}:// URL has some before the @",
+            remedy=f"remove them, and {remedies.get(scheme, CREDENTIALS['s3'])}",
+        )
+
+
+def _file_url_path(url: str) -> Path:
+    parts = urlsplit(url)
+    if parts.netloc not in ("", "localhost") or not parts.path.strip("/") or parts.query or parts.fragment:
+        raise BadUsage(f"{url} is not a local directory", remedy="use file:///DIR, or just the directory")
+    return Path(unquote(parts.path))
+
+
+def _sftp_store(url: str, host: Callable[[str], Host] | None) -> Store:
+    parts = urlsplit(url)
+    path = unquote(parts.path)
+    directory = f"./{path[3:]}" if path.startswith("/~/") else path
+    if not parts.hostname or not directory.strip("/.") or parts.query or parts.fragment:
+        raise BadUsage(f"{url} needs a host and a directory", remedy=f"use {_SFTP_FORM}")
+    with contextlib.suppress(ValueError):
+        if parts.port != 0:
+            return AccountStore(_find_host(host, f"sftp://{parts.netloc}", url), directory, url)
+    raise BadUsage(f"{url} has an invalid port", remedy=f"use {_SFTP_FORM}")
+
+
+def _find_host(host: Callable[[str], Host] | None, name: str, url: str) -> Host:
+    if host is None:
+        raise BadUsage(f"{url} is on another machine, which cannot be reached from here", remedy=_FORMS)
+    return host(name)

@@ -1,0 +1,178 @@
+"""The record of a snapshot: a JSON file next to it. Pure.
+
+A destination has `NAME.db` (with `.zst` if it is compressed, then `.age` if it is encrypted), the record `NAME.json`,
+and optionally the recovery set `NAME.recovery.tar` with the same endings.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from datetime import UTC, datetime
+
+import msgspec
+
+from orchestrator.decoding import T, decoder
+from orchestrator.errors import SnapshotInvalid
+from orchestrator.maintenance.snapshot_format.snapshot import Peer
+
+#: The version of the format. Records with a higher number are refused.
+SHAPE = 1
+RECORD = ".json"
+DATA = ".db"
+RECOVERY = ".recovery.tar"
+#: The suffixes of stored files: plain, compressed, encrypted, both.
+ENDINGS = ("", ".zst", ".age", ".zst.age")
+#: Why a snapshot was taken. Those that begin with `pre-` are kept until their run has completed.
+REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace", "pre-stop")
+
+_NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[0-9]+")
+_REMEDY = "find out what wrote that file"
+#: Matches the start of a record, even a truncated one.
+_BEGINNING = re.compile(rb'\s*\{\s*"name"')
+
+
+class Part(msgspec.Struct, frozen=True, kw_only=True):
+    file: str
+    size_bytes: int
+    sha256: str
+
+
+class RecordedHost(msgspec.Struct, frozen=True):
+    """A host with an API server or an etcd member, and its address."""
+
+    name: str
+    address: str
+    provider: str = ""
+
+
+class KeyHash(msgspec.Struct, frozen=True, kw_only=True):
+    """The member's hash of its keys at the snapshot's revision. Only keys after `compact_revision` are hashed."""
+
+    value: int
+    compact_revision: int
+
+
+class Drill(msgspec.Struct, frozen=True, kw_only=True):
+    """The last test restore."""
+
+    at: float  # seconds since the epoch
+    ok: bool
+    where: str
+    text: str
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True):
+    name: str  # `CLUSTER-TIME-rREVISION`; the files have this name
+    at: float  # when it was taken, in seconds since the epoch
+    reason: str  # one of `REASONS`
+    cluster: str  # the cluster's name in kubeadm's configuration
+    cluster_id: str  # etcd's id of the cluster, in hex
+    ca_sha256: str = msgspec.field(name="authority")  # SHA-256 of the cluster's CA certificate, in hex
+    node: str  # the node where it was taken
+    etcd: str  # the version of the member
+    kubernetes: str  # the version of the API server on that node
+    revision: int
+    keys: int
+    size_bytes: int  # of the plain snapshot, as is `sha256`
+    sha256: str
+    data: Part
+    members: tuple[Peer, ...]
+    shape: int = SHAPE
+    run: str = ""  # the run that took it; "" if there was none
+    storage: str = ""  # the version of its data; "" before etcd 3.6
+    compact_revision: int = 0  # 0 if nothing was compacted
+    raft_index: int = 0
+    raft_term: int = 0
+    prefixes: dict[str, int] = {}  # `/registry/pods` -> live keys under it
+    alarms: tuple[str, ...] = ()  # as text. They survive a restore
+    recovery: Part | None = None  # the stored recovery set; None without one
+    recipients: tuple[str, ...] = ()  # age public keys; none if the files are not encrypted
+    tool: str = ""
+    pin: str = ""  # why it is pinned; "" if it is not
+    drill: Drill | None = None  # the last test restore; None without one
+    hashed: KeyHash | None = None  # None if the member did not report the hash at this revision
+    #: For a restore while the API is down. Empty for kubeadm's etcd, whose members are named after their nodes.
+    hosts: tuple[RecordedHost, ...] = ()
+    verified: float = 0.0  # when this copy was last read completely since it was stored; 0.0 if never
+
+    @property
+    def encrypted(self) -> bool:
+        """The files can only be read with an identity."""
+        return bool(self.recipients)
+
+    @property
+    def of_kubernetes(self) -> bool:
+        """The snapshot contains an API server's keys, unlike a snapshot of an application's etcd.
+
+        They need not be under `/registry/`. Source: kube-apiserver, `--etcd-prefix`; every cluster has namespaces.
+        """
+        return any(p.startswith("/registry/") or p.endswith(("/namespaces", "/registry")) for p in self.prefixes)
+
+    @property
+    def verified_at(self) -> float:
+        """When this copy was last read completely. That also happens when the snapshot is taken and stored."""
+        return max(self.at, self.verified)
+
+    @property
+    def files(self) -> tuple[Part, ...]:
+        """All stored files except the record."""
+        return (self.data, self.recovery) if self.recovery else (self.data,)
+
+
+def snapshot_name(cluster: str, at: float, revision: int) -> str:
+    return f"{backup_name(cluster, at)}-r{revision}"
+
+
+def backup_name(cluster: str, at: float) -> str:
+    """Return a name that is a valid file name everywhere, and sorts by time within a cluster."""
+    safe = re.sub(r"[^a-z0-9.-]+", "-", cluster.lower()).strip(".-")[:80].strip(".-") or "cluster"
+    return f"{safe}-{datetime.fromtimestamp(at, UTC):%Y%m%dT%H%M%SZ}"
+
+
+def is_snapshot_name(file: str) -> bool:
+    return bool(_NAME.match(file))
+
+
+def is_record(content: bytes) -> bool:
+    """Check whether a JSON file is a record, even a damaged one. Other tools write JSON files too."""
+    return bool(_BEGINNING.match(content)) or b'"shape"' in content
+
+
+def encode(record: msgspec.Struct) -> bytes:
+    return msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n"
+
+
+class _RecordVersion(msgspec.Struct):
+    """The fields that records of every version have."""
+
+    shape: int = SHAPE
+    tool: str = ""
+
+
+def decode(content: bytes, file: str, where: str) -> Record:
+    """Decode a record. Its files must share its name, so that it cannot refer to unrelated files."""
+    where = f"{where}/{file}"
+    record = decode_as(Record, content, where, "a snapshot")
+    stem = file.removesuffix(RECORD)
+    if not _NAME.fullmatch(record.name) or any(
+        part.file not in {stem + kind + end for end in ENDINGS} or part.size_bytes < 0
+        for part, kind in zip(record.files, (DATA, RECOVERY), strict=False)
+    ):
+        raise SnapshotInvalid(f"{where} refers to files that do not belong to it", remedy=_REMEDY)
+    return record
+
+
+def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:
+    """Decode the record of a backup. Refuse a record in a newer format."""
+    with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
+        version = decoder(_RecordVersion).decode(content)
+        if version.shape > SHAPE:
+            raise SnapshotInvalid(
+                f"{where} was written by a newer version of orchestrator ({version.tool})",
+                remedy="upgrade to that version or a newer one",
+            )
+    try:
+        return decoder(kind).decode(content)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as err:
+        raise SnapshotInvalid(f"{where} is not a valid record of {what}: {err}", remedy=_REMEDY) from err

@@ -1,0 +1,303 @@
+"""Decide which snapshots a retention policy keeps. Pure: it deletes nothing, and reads no clock."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import long_duration
+from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.text import elapsed
+
+FLAG = "--keep"
+#: The rules that count periods, and the name of a period, in UTC. Weeks follow ISO 8601: 2027-01-01 is in
+#: 2026-W53 only.
+PERIODS = (
+    ("hourly", "%Y-%m-%d %H:00"),
+    ("daily", "%Y-%m-%d"),
+    ("weekly", "%G-W%V"),
+    ("monthly", "%Y-%m"),
+    ("yearly", "%Y"),
+)
+_COUNTS = ("last", *(word for word, _ in PERIODS))
+_WORDS = (*_COUNTS, "min", "max-age", "max-size")
+_AGES_S = {"d": 86400, "h": 3600, "m": 60}
+_SIZES = {"B": 1} | {
+    f"{letter}{ending}": base**power
+    for power, letter in enumerate("kMGT", start=1)
+    for ending, base in (("B", 1000), ("iB", 1024))
+}
+_REMEDY = f"use RULE=NUMBER pairs, such as {FLAG}=last=7,daily=7,weekly=4,min=3,max-age=400d,max-size=50GB"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetentionPolicy:
+    """How many snapshots of each cluster to keep. A snapshot is kept if any rule keeps it.
+
+    A periodic rule keeps the newest snapshot in each of the last N periods that have one. One snapshot may satisfy
+    several rules. Without a counting rule, all snapshots are kept until a limit is reached.
+    """
+
+    last: int = 0  # keep the newest snapshots, however old
+    hourly: int = 0  # the number of hours for which to keep a snapshot, and so on
+    daily: int = 0
+    weekly: int = 0
+    monthly: int = 0
+    yearly: int = 0
+    minimum: int = 1  # keep this many good snapshots, regardless of the limits
+    max_age_s: float | None = None  # delete older snapshots, even if a rule keeps them
+    max_total_bytes: int | None = None  # delete the oldest snapshots while the stored files of a cluster are larger
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionResult:
+    """Whether a snapshot is kept. `rules` lists what keeps it, the strongest first, or the reason to delete it."""
+
+    record: Record
+    keep: bool
+    rules: tuple[str, ...]
+
+
+def evaluate(
+    records: Sequence[Record],
+    policy: RetentionPolicy,
+    now: float,
+    *,
+    unfinished: Collection[str] = (),
+    good: Collection[str],
+) -> tuple[RetentionResult, ...]:
+    """Decide which snapshots to keep. The order of `records` does not matter; the result is newest first.
+
+    Each cluster has its own counts, limits and last good snapshot. A cluster is identified by its name and its CA, not
+    by etcd's cluster ID, which a restore changes. After the CA is replaced, older snapshots count as a separate
+    cluster, so too many are kept, never too few.
+
+    If a record's time is after `now`, one of the two clocks is wrong. Until that time the snapshot is kept, and ignored
+    by all rules and limits. So it cannot displace a good snapshot, and a clock that jumped back cannot delete one.
+
+    A snapshot that is damaged, or failed its last drill, is kept as long as a good one would be, but never displaces a
+    good one. If a cluster has no good snapshot, nothing is deleted, because the check itself may have failed.
+
+    Args:
+        records: All records at one destination. Their names are unique.
+        policy: What to keep.
+        now: Seconds since the epoch.
+        unfinished: Runs that have not completed. The snapshots taken before their changes are kept.
+        good: The names of the snapshots whose files are all present.
+
+    Source: etcd `server/etcdserver/api/membership`: a member's id is a hash of its peer URLs and the cluster token, the
+    cluster's id one of its members' ids; `etcdutl snapshot restore` needs a new token.
+    """
+    # Of two snapshots at the same time, the higher revision is the newer.
+    newest_first = sorted(records, key=_age_order, reverse=True)
+    groups: dict[tuple[str, str], list[Record]] = {}
+    for record in newest_first:
+        groups.setdefault((record.cluster, record.ca_sha256), []).append(record)
+    verdicts = {}
+    for key, group in groups.items():
+        sound = {r.name for r in group if (r.drill is None or r.drill.ok) and r.name in good}
+        for name, verdict in _verdicts(group, policy, now, unfinished, sound).items():
+            verdicts[*key, name] = verdict
+    return tuple(RetentionResult(r, *verdicts[r.cluster, r.ca_sha256, r.name]) for r in newest_first)
+
+
+def _age_order(record: Record) -> tuple[float, int, str]:
+    return record.at, record.revision, record.name
+
+
+def _verdicts(
+    group: Sequence[Record], policy: RetentionPolicy, now: float, unfinished: Collection[str], sound: Collection[str]
+) -> Mapping[str, tuple[bool, tuple[str, ...]]]:
+    """Return for each snapshot of one cluster, newest first, whether it is kept, and the reasons."""
+    due = [r for r in group if r.at <= now]
+    due_sound = [r for r in due if r.name in sound]
+    protected = _protected(group, due_sound, now, unfinished)
+    kept_by = _kept_by_rules(due_sound, policy)
+    # The rules are applied twice, so that a bad snapshot neither takes a good one's place nor loses its own.
+    kept_by |= {name: rules for name, rules in _kept_by_rules(due, policy).items() if name not in sound}
+    reasons = {r.name: protected.get(r.name, ()) + kept_by.get(r.name, ()) for r in group}
+    kept = [r for r in due if reasons[r.name]]
+    lacking = max(0, policy.minimum - sum(r.name in sound for r in kept))
+    filled = {r.name for r in [r for r in due_sound if not reasons[r.name]][:lacking]}
+    candidates = [r for r in due if reasons[r.name] or r.name in filled]
+    spared, expired = _apply_limits(candidates, policy, now, protected, sound)
+    verdicts = {}
+    for name, rules in reasons.items():
+        if name in spared or (name in filled and name not in expired):
+            verdicts[name] = True, (*rules, f"minimum {policy.minimum}")
+        elif name in expired or not rules:
+            verdicts[name] = False, (expired.get(name, "no rule keeps it"),)
+        else:
+            verdicts[name] = True, rules
+    return verdicts
+
+
+def _protected(
+    group: Sequence[Record], due_sound: Sequence[Record], now: float, unfinished: Collection[str]
+) -> dict[str, tuple[str, ...]]:
+    """Return the snapshots that are kept regardless of rules and limits, with the reasons."""
+    last = due_sound[0] if due_sound else None
+    # After a clock jumped back, the newest snapshot has the highest revision, not the latest time. Revisions can only
+    # be compared within one cluster id.
+    same_id = [r for r in due_sound if last and r.cluster_id == last.cluster_id]
+    furthest = max(same_id, key=lambda r: (r.revision, *_age_order(r)), default=None)
+    protected = {}
+    for record in group:
+        reasons = []
+        if record.pin:
+            reasons.append(f"pinned: {record.pin}")
+        if record.reason.startswith("pre-") and record.run in unfinished:
+            reasons.append(f"{record.reason}: run {record.run} has not completed")
+        if record.at > now:
+            reasons.append(f"dated {elapsed(record.at - now)} in the future: a clock is wrong")
+        elif last is None:
+            reasons.append("its cluster has no good snapshot")
+        elif record.name == last.name:
+            reasons.append("last good snapshot")
+        elif furthest and record.name == furthest.name:
+            reasons.append("last good snapshot by revision: a clock jumped back")
+        if reasons:
+            protected[record.name] = tuple(reasons)
+    return protected
+
+
+def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[str, tuple[str, ...]]:
+    """Return the snapshots that the counting rules keep, with the rules. `records` are newest first."""
+    if not any(getattr(policy, word) for word in _COUNTS):
+        return {r.name: ("within the limits",) for r in records}
+    kept: dict[str, tuple[str, ...]] = {}
+    for number, record in enumerate(records[: policy.last], start=1):
+        kept[record.name] = (f"last {number} of {policy.last}",)
+    # A damaged record may have a time before 1970 that `datetime` cannot hold.
+    times = [(r, datetime.fromtimestamp(max(r.at, 0.0), UTC)) for r in records]
+    for word, form in PERIODS:
+        limit = getattr(policy, word)
+        newest: dict[str, Record] = {}
+        for record, time in times if limit else ():
+            newest.setdefault(time.strftime(form), record)
+        for number, (period, record) in enumerate(list(newest.items())[:limit], start=1):
+            kept[record.name] = (*kept.get(record.name, ()), f"{word} {number} of {limit}: {period}")
+    return kept
+
+
+def _apply_limits(
+    kept: Sequence[Record], policy: RetentionPolicy, now: float, protected: Collection[str], sound: Collection[str]
+) -> tuple[set[str], dict[str, str]]:
+    """Apply both limits, oldest first. Return what only the minimum keeps, and what to delete, with the reason."""
+    spare = sum(r.name in sound for r in kept) - policy.minimum
+    total = sum(stored_bytes(r) for r in kept)
+    spared: set[str] = set()
+    expired: dict[str, str] = {}
+    for record in reversed(kept):
+        if policy.max_age_s is not None and now - record.at > policy.max_age_s:
+            why = f"older than {format_age(policy.max_age_s)}"
+        elif policy.max_total_bytes is not None and total > policy.max_total_bytes:
+            why = f"total size over {_format_size(policy.max_total_bytes)}"
+        else:
+            continue
+        if record.name in protected:
+            continue
+        if record.name in sound and spare <= 0:
+            spared.add(record.name)
+            continue
+        expired[record.name] = why
+        total -= stored_bytes(record)
+        spare -= record.name in sound
+    return spared, expired
+
+
+def stored_bytes(record: Record) -> int:
+    return sum(part.size_bytes for part in record.files)
+
+
+# ---- the text of a policy ---------------------------------------------------------------------------------------
+
+
+def parse(text: str) -> RetentionPolicy:
+    """Parse a policy such as `last=7,daily=7,min=3,max-age=400d,max-size=50GB`.
+
+    Missing rules keep nothing. `max-age` is a duration. Sizes are whole numbers in B, kB, MB, GB, TB, KiB and so on.
+    """
+    given: dict[str, str] = {}
+    for item in text.split(",") if text.strip() else ():
+        word, equals, number = (part.strip() for part in item.partition("="))
+        if word not in _WORDS:
+            close = difflib.get_close_matches(word, _WORDS, n=1, cutoff=0.5)
+            hint = f"did you mean {close[0]}? " if close else ""
+            raise BadUsage(f"{FLAG}: unknown rule {word!r}", remedy=hint + _REMEDY)
+        if not equals or not number:
+            raise BadUsage(f"{FLAG}: {word} needs a value", remedy=_REMEDY)
+        if word in given:
+            raise BadUsage(f"{FLAG}: {word} is given twice, as {given[word]} and {number}", remedy="remove one of them")
+        given[word] = number
+    if not given:
+        raise BadUsage(f"{FLAG} is empty", remedy=_REMEDY)
+    counts = {word: _parse_count(word, number) for word, number in given.items() if not word.startswith("max-")}
+    named = [word for word in _COUNTS if word in counts]
+    if named and not any(counts[word] for word in named):
+        raise BadUsage(f"{FLAG}: setting {', '.join(named)} to 0 would keep nothing", remedy=_REMEDY)
+    age, size = given.get("max-age"), given.get("max-size")
+    return RetentionPolicy(
+        **{word: counts[word] for word in named},
+        minimum=counts.get("min", 1),
+        max_age_s=None if age is None else _parse_age(age),
+        max_total_bytes=None if size is None else _parse_size(size),
+    )
+
+
+def _parse_count(word: str, number: str) -> int:
+    if re.fullmatch(r"-[0-9]+", number):
+        raise BadUsage(f"{FLAG}: {word}={number} is negative", remedy=f"use a positive number, or omit {word}")
+    if not re.fullmatch(r"[0-9]{1,9}", number):
+        raise BadUsage(f"{FLAG}: {word}={number} is not a whole number of up to 9 digits", remedy=_REMEDY)
+    return int(number)
+
+
+def _parse_age(text: str) -> float:
+    if text.startswith("-"):
+        raise BadUsage(f"{FLAG}: max-age={text} is negative", remedy="use a positive duration, or omit max-age")
+    seconds = long_duration(text, f"{FLAG} max-age")
+    # Someone who writes `60m` or `1y6m` probably means months, too. Only after hours is `m` clearly minutes.
+    if "m" in text and "h" not in text.lower():
+        raise BadUsage(
+            f'invalid {FLAG} max-age "{text}": m could mean minutes or months',
+            remedy="use h, d, w or y, such as max-age=180d",
+        )
+    if not seconds:
+        raise _keeps_nothing("max-age", text)
+    return seconds
+
+
+def _parse_size(text: str) -> int:
+    known: dict[str, int] = {unit.lower(): size for unit, size in _SIZES.items()}
+    parts = re.fullmatch(r"(-?[0-9]+) ?([A-Za-z]+)", text)
+    if parts is None or parts[2].lower() not in known:
+        raise BadUsage(
+            f"{FLAG}: max-size={text} is not a whole number with a unit",
+            remedy=f"use one of the units {', '.join(_SIZES)}, such as max-size=50GB",
+        )
+    size_bytes = _parse_count("max-size", parts[1]) * known[parts[2].lower()]
+    if not size_bytes:
+        raise _keeps_nothing("max-size", text)
+    return size_bytes
+
+
+def _keeps_nothing(word: str, text: str) -> BadUsage:
+    return BadUsage(f"{FLAG}: {word}={text} would delete all but the minimum", remedy=f"omit {word} for no limit")
+
+
+def format_age(seconds: float) -> str:
+    """Format an age limit in the largest unit that divides it, such as `400d` or `26h`."""
+    for unit, unit_s in _AGES_S.items():
+        if seconds % unit_s == 0:
+            return f"{seconds / unit_s:.15g}{unit}"
+    return f"{seconds:.15g}s"
+
+
+def _format_size(size_bytes: int) -> str:
+    largest_first = sorted(_SIZES.items(), key=lambda unit: unit[1], reverse=True)
+    return next(f"{size_bytes // size} {unit}" for unit, size in largest_first if size_bytes % size == 0)

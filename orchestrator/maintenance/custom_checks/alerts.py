@@ -1,0 +1,125 @@
+"""Judge the alerts of an Alertmanager. Pure.
+
+Source: Alertmanager, `api/v2/openapi.yaml`. An alert that is silenced or inhibited has the state `suppressed`, and one
+that is still pending in Prometheus is not listed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+import msgspec
+
+from orchestrator.decoding import decoder
+from orchestrator.kube.model import WebAnswer
+from orchestrator.maintenance.custom_checks.matchers import Matcher, parse_matcher
+from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
+from orchestrator.text import elapsed
+
+ALERTS, STATUS = "/api/v2/alerts", "/api/v2/status"
+#: Source: kube-prometheus: Watchdog always fires and InfoInhibitor often does. Both have this severity.
+DEFAULT_MATCHERS = ('severity!="none"',)
+#: Alertmanager keeps alerts only in memory, so after a restart it lacks them until Prometheus sends them again.
+#: Source: Prometheus, `--rules.alert.resend-delay` and `evaluation_interval`: one minute each by default.
+REFILL_S = 120.0
+WATCHDOG = "Watchdog"
+NO_WATCHDOG = f"{WATCHDOG} has stopped firing, so Prometheus may be down"
+#: Alerts that a run has to cause, and that only finishing it clears.
+#: Source: kube-prometheus, `kubernetesControlPlane-prometheusRule.yaml`: it fires after 15 minutes of mixed minors.
+_UNAVOIDABLE = ("KubeVersionMismatch",)
+#: Source: kube-prometheus, `kubeStateMetrics-serviceMonitor.yaml`: `instance` is the address of the exporter's pod, and
+#: rules such as KubeJobFailed keep it.
+_EXPORTER = "kube-state-metrics"
+#: Labels of objects that belong to no node.
+_OBJECTS = ("job_name", "cronjob", "deployment", "statefulset", "daemonset", "persistentvolumeclaim")
+#: The labels that say what an alert is about, best first.
+_SUBJECTS = (*_OBJECTS, "node", "pod", "instance", "namespace")
+_LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
+_SERVICE = re.compile(rf"(?P<namespace>{_LABEL})/(?P<service>(?:https?:)?{_LABEL}:{_LABEL})(?P<prefix>/[\w./-]*)?")
+
+
+@dataclass(frozen=True, slots=True)
+class ProxiedService:
+    """An Alertmanager that is reached through the API server."""
+
+    namespace: str
+    service: str  # `[https:]NAME:PORT`
+    prefix: str  # its `--web.route-prefix`
+
+
+class _State(msgspec.Struct):
+    state: str
+
+
+class _Alert(msgspec.Struct):
+    fingerprint: str
+    labels: dict[str, str]
+    status: _State
+
+
+class _Status(msgspec.Struct):
+    uptime: datetime  # when it started
+
+
+def proxied_service(address: str) -> ProxiedService | None:
+    """Parse `NAMESPACE/[https:]SERVICE:PORT[/PREFIX]`; None if the address has another form."""
+    found = _SERVICE.fullmatch(address)
+    return found and ProxiedService(found["namespace"], found["service"], (found["prefix"] or "").rstrip("/"))
+
+
+def judge(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResult:
+    """Return the firing alerts that the check's matchers select."""
+    try:
+        alerts = decoder(list[_Alert]).decode(listed.body)
+        started = decoder(_Status).decode(status.body).uptime
+    except msgspec.DecodeError:
+        return CheckResult(check, error=f"{check.alertmanager} does not respond like an Alertmanager")
+    matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
+    firing = (alert for alert in alerts if alert.status.state != "suppressed")
+    selected = [alert for alert in firing if _counts(alert, matchers)]
+    subjects = {alert.fingerprint: _subject(alert) if check.by_subject else alert.fingerprint for alert in selected}
+    problems = {subjects[alert.fingerprint]: f"{_describe(alert)} is firing" for alert in selected}
+    is_new = status.at - started.timestamp() < REFILL_S
+    incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if is_new else ""
+    has_watchdog = any(alert.labels.get("alertname") == WATCHDOG for alert in alerts)
+    if check.needs_watchdog and not has_watchdog and not is_new:
+        problems[f"no {WATCHDOG}"] = NO_WATCHDOG
+    return CheckResult(check, problems, incomplete=incomplete, fingerprints=subjects, has_watchdog=has_watchdog)
+
+
+def _counts(alert: _Alert, matchers: Sequence[Matcher]) -> bool:
+    name = alert.labels.get("alertname", "")
+    if name in _UNAVOIDABLE and not any(name in matcher.pattern.pattern for matcher in matchers):
+        return False
+    return all(matcher.holds(alert.labels) for matcher in matchers)
+
+
+def _stable_labels(alert: _Alert) -> dict[str, str]:
+    """Return the labels without those that only say where the exporter runs."""
+    labels = alert.labels
+    changing: set[str] = set()
+    if any(label in labels for label in _OBJECTS):
+        changing = {"instance", "node"}
+    if any(_EXPORTER in labels.get(label, "") for label in ("job", "service")):
+        changing.add("instance")
+    if _EXPORTER in labels.get("pod", ""):
+        changing.add("pod")
+    return {label: value for label, value in labels.items() if label not in changing}
+
+
+def _subject(alert: _Alert) -> str:
+    """Return a key that stays the same when the alert's exporter moves."""
+    labels = _stable_labels(alert)
+    if labels == alert.labels:
+        return alert.fingerprint
+    return ",".join(f"{label}={value!r}" for label, value in sorted(labels.items()))
+
+
+def _describe(alert: _Alert) -> str:
+    name = alert.labels.get("alertname", "an alert")
+    labels = _stable_labels(alert)
+    subject = next((labels[label] for label in _SUBJECTS if label in labels), "")
+    return f"{name} ({subject})" if subject else name

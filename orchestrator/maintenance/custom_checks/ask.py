@@ -1,0 +1,148 @@
+"""Run health checks. A check that cannot be run has an error, and never passes."""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import cache, partial
+
+import msgspec
+
+from orchestrator.cluster.protocols import CheckSource
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import OrchestratorError
+from orchestrator.kube import wait_for
+from orchestrator.kube.discovery import ResourceType
+from orchestrator.kube.model import WebAnswer
+from orchestrator.kube.openapi import KindSchema, OpenApiDocument
+from orchestrator.maintenance.custom_checks import alerts, objects, references
+from orchestrator.maintenance.custom_checks.model import BUILT_IN, CheckResult, HealthCheck
+from orchestrator.text import printable_line
+
+#: As for grep and test, this exit code means "no". Any other one means that the command could not find out.
+UNHEALTHY = 1
+_MAX_CHARACTERS = 200
+#: kubectl also exits with 1 if it could not find out. Source: kubectl, `pkg/cmd/util/helpers.go`.
+_KUBECTL_ERROR = re.compile(
+    r"Error from server \(|Unable to connect to the server|The connection to the server .* was refused"
+    r"|error: (the server doesn't have a resource type|You must be logged in|no matching resources|unknown command)"
+    r"|See 'kubectl .*' for "
+)
+
+
+def first_results(
+    source: CheckSource, checks: Iterable[HealthCheck], wall: Callable[[], float] = time.time
+) -> list[CheckResult]:
+    """Run the checks that apply to this cluster. Their results carry the checks with `path` filled in.
+
+    A check that refers to something that does not exist gets an error. It could never pass, or never fail.
+    """
+    groups, types = cache(source.api_groups), cache(source.resource_types)
+    located, failed = [], []
+    for check in checks:
+        if not check.objects:
+            located.append(check)
+            continue
+        kind, _ = objects.kind_and_name(check)
+        try:
+            # Most clusters have none of the built-in checks' groups, which is much cheaper to find out.
+            if check.optional and "." in kind and not any(kind.endswith(f".{group}") for group in groups()):
+                continue
+            if check.optional and not any(each.is_called(kind) for each in types()):
+                if check.source != BUILT_IN and (meant := references.misspelled_type(kind, types())):
+                    why = f"the cluster has no resource type `{kind}`: did you mean `{meant}`?"
+                    failed.append(CheckResult(check, error=why))
+                continue
+            found = objects.find_type(kind, types())
+        except ValueError as err:
+            failed.append(CheckResult(check, error=str(err), mistaken=True))
+        except OrchestratorError as err:
+            failed.append(CheckResult(check, error=str(err)))
+        else:
+            located.append(msgspec.structs.replace(check, path=found.path(check.namespace if found.namespaced else "")))
+    return [*run_all(located, _FirstRound(source, types, wall()).ask).values(), *failed]
+
+
+class _FirstRound:
+    """Runs checks, and verifies what the user's own checks refer to. A schema is read once, and only if needed."""
+
+    def __init__(self, source: CheckSource, types: Callable[[], Sequence[ResourceType]], now: float) -> None:
+        self._source, self._types, self._now = source, types, now
+        self._documents: dict[str, OpenApiDocument] = {}
+        self._reading = threading.Lock()
+
+    def ask(self, check: HealthCheck) -> CheckResult:
+        result = _ask(self._source, self._now, check, None if check.source == BUILT_IN else self._find_mistake)
+        if check.command and _KUBECTL_ERROR.search(why := result.problems.get("", "")):
+            return CheckResult(check, error=why)
+        return result
+
+    def _find_mistake(self, check: HealthCheck, manifests: references.Manifests) -> str:
+        resource = objects.find_type(objects.kind_and_name(check)[0], self._types())
+        if why := references.unknown_condition(check, resource, manifests):
+            return why
+        for field in references.unseen_fields(check, manifests):
+            if why := self._schema(resource).why_impossible(field.path, field.value):
+                return why
+        passes_without_objects = not manifests and wait_for.DELETE in map(str.lower, check.wait_for)
+        if passes_without_objects and resource.namespaced and check.namespace and not check.optional:
+            with suppress(OrchestratorError):  # the check itself needs no permission for namespaces
+                if not self._source.manifests("/api/v1/namespaces", name=check.namespace):
+                    return f"there is no namespace `{check.namespace}`; if that is expected, add `optional: true`"
+        return ""
+
+    def _schema(self, resource: ResourceType) -> KindSchema:
+        version = resource.api_version
+        with self._reading:
+            if version not in self._documents:
+                try:
+                    self._documents[version] = self._source.openapi(version)
+                except OrchestratorError:  # forbidden, or not published: then any field may exist
+                    self._documents[version] = OpenApiDocument()
+        return self._documents[version].schema_of(resource.group, resource.kind)
+
+
+def ask_all(source: CheckSource, checks: Sequence[HealthCheck], now: float | None = None) -> list[CheckResult]:
+    """Run checks at the same time. With `now`, also check the age of Ceph's status."""
+    return list(run_all(checks, partial(_ask, source, now)).values())
+
+
+def _ask(
+    source: CheckSource,
+    now: float | None,
+    check: HealthCheck,
+    find_mistake: Callable[[HealthCheck, references.Manifests], str] | None = None,
+) -> CheckResult:
+    try:
+        if check.objects:
+            _, name = objects.kind_and_name(check)
+            manifests = source.manifests(check.path, selector=check.selector, name=name)
+            if find_mistake and (why := find_mistake(check, manifests)):
+                return CheckResult(check, error=why)
+            return objects.judge(check, manifests, now)
+        if check.alertmanager:
+            # The alerts come first: if Alertmanager restarts in between, its status says so.
+            listed = _read_alertmanager(source, check, alerts.ALERTS)
+            return alerts.judge(check, listed, _read_alertmanager(source, check, alerts.STATUS))
+        return _run_command(source, check)
+    except OrchestratorError as err:
+        return CheckResult(check, error=str(err))
+
+
+def _read_alertmanager(source: CheckSource, check: HealthCheck, path: str) -> WebAnswer:
+    if proxied := alerts.proxied_service(check.alertmanager):
+        return source.read_service(proxied.namespace, proxied.service, proxied.prefix + path)
+    return source.read_url(check.alertmanager.rstrip("/") + path)
+
+
+def _run_command(source: CheckSource, check: HealthCheck) -> CheckResult:
+    done = source.run_check(check.command, check.directory)
+    if done.rc == 0:
+        return CheckResult(check)
+    output = (done.stderr.strip() or done.stdout.strip()).decode(errors="replace")
+    last_line = printable_line(output.rpartition("\n")[2])[:_MAX_CHARACTERS]
+    why = f"the command exited with code {done.rc}" + (f": {last_line}" if last_line else "")
+    return CheckResult(check, {"": why}) if done.rc == UNHEALTHY else CheckResult(check, error=why)

@@ -1,0 +1,226 @@
+"""Read the list `health-checks` of a settings file or a playbook, and report each mistake with its line."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+import yaml
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube import jsonpath, proxies, wait_for
+from orchestrator.kube.durations import duration
+from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.custom_checks import alerts, matchers
+from orchestrator.maintenance.custom_checks.contradictions import contradictions
+from orchestrator.maintenance.custom_checks.model import HealthCheck
+from orchestrator.yaml_file import BOOLEANS, Mistake, near
+
+#: A check has exactly one of these keys.
+KINDS = ("objects", "alertmanager", "command")
+#: A longer list is surely a mistake.
+MAX_CHECKS = 100
+MAX_ITEMS = 500
+LONGEST_NAME = 63
+
+
+def _matching(pattern: str, form: str) -> Callable[[str], object]:
+    def check(text: str) -> None:
+        if not re.fullmatch(pattern, text):
+            raise ValueError(f"`{text}` must be {form}")
+
+    return check
+
+
+def _check_requirement(text: str) -> None:
+    if text.lower() not in (wait_for.CREATE, wait_for.DELETE):
+        _check_condition(text)
+
+
+def _check_condition(text: str) -> None:
+    """Also reject what kubectl would read as part of a name or a value, and then wait for in vain."""
+    found = wait_for.parse(text)
+    if re.search(f"=\\s*[{matchers.TYPOGRAPHIC_QUOTES}]", text):
+        raise ValueError(f"`{text}` has typographic quotes: remove them")
+    if isinstance(found, wait_for.StatusCondition):
+        if not found.name or not found.status or re.search(r"""[!<>=,|&'"]""", found.name + found.status):
+            raise ValueError(f"`{text}` must be one condition, such as `condition=Ready` or `condition=Ready=False`")
+    elif found.path.text.endswith(("!", "<", ">")):
+        raise ValueError(f"`{text}` can only compare with `=`")
+
+
+def _check_name(text: str) -> None:
+    if len(text) > LONGEST_NAME:
+        raise ValueError(f"it has {len(text)} characters, but the limit is {LONGEST_NAME}")
+    for character in re.findall(r"[^\w .-]", text):
+        if not unicodedata.category(character).startswith("M"):  # accents, and the vowels of many scripts
+            raise ValueError(f"`{text}` contains {character!r}: use letters, digits, spaces, `.`, `_` and `-`")
+    if not re.match(r"\w", text):
+        raise ValueError(f"`{text}` must start with a letter or a digit")
+
+
+def _check_address(text: str) -> None:
+    if alerts.proxied_service(text):
+        return
+    if "@" in text:
+        raise ValueError("the URL contains credentials, which runs would store: put them in ~/.netrc")
+    if not proxies.is_url(text) or urlsplit(text).scheme not in ("http", "https") or re.search("[?#]", text):
+        raise ValueError(f"`{text}` must be a URL such as https://alerts.example.com, or NAMESPACE/SERVICE:PORT")
+
+
+class CheckKey(NamedTuple):
+    """A key of a check."""
+
+    field: str  # in `HealthCheck`
+    type: str  # `text`, `list`, `boolean` or `duration`
+    kind: str  # the kind of check that has this key; "" for all
+    about: str
+    check: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value
+    normalize: Callable[[str], str] = str  # runs before `check`
+
+
+KEYS: Mapping[str, CheckKey] = {
+    "name": CheckKey(
+        "name", "text", "", "A name for messages.", _check_name, lambda text: unicodedata.normalize("NFC", text),
+    ),
+    "objects": CheckKey(
+        "objects", "text", "objects", "TYPE or TYPE/NAME.",
+        _matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
+    ),
+    "namespace": CheckKey("namespace", "text", "objects", "Default: all.", _matching(r"[a-z0-9-]+", "one namespace")),
+    "selector": CheckKey(
+        "selector", "text", "objects", "A label selector.", lambda text: parse_selector("selector", text),
+    ),
+    "for": CheckKey("wait_for", "list", "objects", "A condition or a JSONPath. All must hold.", _check_requirement),
+    "unless": CheckKey("unless", "list", "objects", "Ignore objects for which all of these hold.", _check_condition),
+    "reasons": CheckKey("reasons", "text", "objects", "A JSONPath to the reasons why an object fails.", jsonpath.parse),
+    "updated": CheckKey(
+        "updated", "text", "objects", "A JSONPath to the time of the last status.", jsonpath.parse,
+    ),
+    "optional": CheckKey("optional", "boolean", "objects", "Pass if the cluster has no such type or objects."),
+    "alertmanager": CheckKey(
+        "alertmanager", "text", "alertmanager", "A URL, or NAMESPACE/SERVICE:PORT.", _check_address,
+    ),
+    "matchers": CheckKey(
+        "matchers", "list", "alertmanager", "Only count alerts with these labels.", matchers.check_matcher,
+        matchers.with_double_quotes,
+    ),
+    "command": CheckKey("command", "text", "command", "A shell command: it exits with 0 if healthy, and 1 if not."),
+    "stable-for": CheckKey("stable_for_s", "duration", "", "How long it must pass after a node is back."),
+    "storage": CheckKey("storage", "boolean", "", "Refuse to start if it already fails."),
+    "enabled": CheckKey("enabled", "boolean", "", "With false, turn off the check of this name."),
+}  # fmt: skip
+
+
+def as_written(node: yaml.Node) -> str:
+    """Return the text of a scalar."""
+    return str(node.value)
+
+
+@dataclass(slots=True)
+class CheckReader:
+    """Reads checks, and collects the mistakes."""
+
+    path: Path
+    text: Callable[[yaml.Node], str] = as_written  # a playbook fills in its variables
+    mistakes: list[Mistake] = field(default_factory=list)
+
+    def checks(self, node: yaml.Node) -> tuple[HealthCheck, ...]:
+        """Read a list of checks. The result is only meaningful without mistakes."""
+        if not node.value:
+            return ()
+        if not isinstance(node, yaml.SequenceNode) or len(node.value) > MAX_CHECKS:
+            self._report(node, f"`health-checks` must be a list of up to {MAX_CHECKS} checks, each with `- name:`")
+            return ()
+        found: dict[str, HealthCheck] = {}
+        for item in node.value:
+            if check := self._check(item):
+                if check.name in found:
+                    self._report(item, f"there is already a check named `{check.name}`")
+                found[check.name] = check
+        return tuple(found.values())
+
+    def value(self, name: str, key: CheckKey, node: yaml.Node) -> Any:
+        """Read the value of a key; None after a mistake."""
+        is_list = key.type == "list" and isinstance(node, yaml.SequenceNode)
+        if is_list and len(node.value) > MAX_ITEMS:
+            self._report(node, f"`{name}` may have up to {MAX_ITEMS} items")
+            return ()
+        values = []
+        for item in node.value if is_list else [node]:
+            try:
+                values.append(self._scalar(name, key, item))
+            except ValueError as err:
+                self._report(item, f"{name}: {err}")
+            except BadUsage as err:
+                self._report(item, f"{err}: {err.remedy}")
+        return tuple(values) if key.type == "list" else next(iter(values), None)
+
+    def _check(self, node: yaml.Node) -> HealthCheck | None:
+        if not isinstance(node, yaml.MappingNode):
+            self._report(node, f"a check must have `name` and one of {', '.join(KINDS)}")
+            return None
+        given = {str(key.value).strip(): value for key, value in node.value}
+        kinds = [kind for kind in KINDS if kind in given]
+        fields = {}
+        for name, value in given.items():
+            if name not in KEYS:
+                self._report(value, f"a check has no key `{name}`{near(name, KEYS)}")
+            elif len(kinds) == 1 and KEYS[name].kind not in ("", *kinds):
+                self._report(value, f"`{name}` only applies to a check with `{KEYS[name].kind}`")
+            else:
+                fields[KEYS[name].field] = self.value(name, KEYS[name], value)
+        if "name" not in given:
+            self._report(node, "this check has no `name`")
+        if len(kinds) != 1 and fields.get("enabled") is not False:
+            self._report(node, f"a check must have exactly one of {', '.join(KINDS)}")
+        if kinds == ["objects"] and not ("for" in given and given["for"].value):
+            self._report(node, "`for` is missing, such as `for: condition=Ready`")
+        if not fields.get("name"):
+            return None
+        fields["by_subject"] = "alertmanager" in given
+        directory = str(self.path.absolute().parent) if "command" in given else ""
+        check = HealthCheck(**fields, source=f"{self.path}:{node.start_mark.line + 1}", directory=directory)
+        for name, why in contradictions(check):
+            self._report(given[name], f"{name}: {why}")
+        return check
+
+    def _scalar(self, name: str, key: CheckKey, node: yaml.Node) -> str | bool | float:
+        if not isinstance(node, yaml.ScalarNode):
+            is_braces = isinstance(node, yaml.MappingNode) and node.flow_style
+            raise ValueError("put the value in quotes" if is_braces else "expected a single value")  # noqa: TRY004
+        # In a command, `${NAME}` belongs to the shell, which has a playbook's variables.
+        text = (as_written(node) if name == "command" else self.text(node)).strip()
+        if not text:
+            raise ValueError("it has no value")
+        if key.type == "duration":
+            return duration(text, name)
+        if key.type == "boolean":
+            if text.lower() not in BOOLEANS:
+                raise ValueError("write true or false")
+            return BOOLEANS[text.lower()]
+        text = key.normalize(text)
+        key.check(text)
+        return text
+
+    def _report(self, node: yaml.Node, why: str) -> None:
+        self.mistakes.append((node.start_mark.line, why))
+
+
+def schema() -> dict[str, Any]:
+    """Return the JSON Schema of the list, for editors."""
+    text = {"type": "string"}
+    types: dict[str, dict[str, Any]] = {
+        "text": text,
+        "list": {"anyOf": [text, {"type": "array", "items": text}]},
+        "boolean": {"type": "boolean"},
+        "duration": {"type": ["string", "number"]},
+    }
+    properties = {name: {**types[key.type], "description": key.about} for name, key in KEYS.items()}
+    check = {"type": "object", "required": ["name"], "additionalProperties": False, "properties": properties}
+    return {"type": "array", "items": check, "description": "What must be healthy before the next node goes down."}

@@ -1,0 +1,108 @@
+"""A health check as plans store it, and its result. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+import msgspec
+
+from orchestrator.text import names
+
+#: How many problems of one check a message lists.
+MAX_PROBLEMS = 3
+#: The `source` of the checks that need no configuration.
+BUILT_IN = "built in"
+
+
+class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One check. `file.KEYS` describes the fields that users write. Journals store them, so never rename one."""
+
+    name: str
+    source: str = ""  # `FILE:LINE`
+    enabled: bool = True
+    storage: bool = False
+    stable_for_s: float | None = None
+
+    objects: str = ""
+    namespace: str = ""
+    selector: str = ""
+    wait_for: tuple[str, ...] = ()
+    unless: tuple[str, ...] = ()
+    reasons: str = ""
+    updated: str = ""
+    optional: bool = False
+    path: str = ""  # where the API server lists the objects; set when the plan is made
+
+    alertmanager: str = ""
+    matchers: tuple[str, ...] = ()
+    by_subject: bool = False  # False in journals of older releases, which identify every alert by its fingerprint
+    needs_watchdog: bool = False  # Watchdog was firing before the run
+
+    command: str = ""
+    directory: str = ""  # where the command runs
+
+    known: tuple[str, ...] = ()  # the subjects that were failing before the run, and are not required
+    known_numbers: tuple[tuple[str, float], ...] = ()  # `CheckResult.numbers` before the run
+
+
+@dataclass(frozen=True, slots=True)
+class CheckResult:
+    """What a check found."""
+
+    check: HealthCheck
+    problems: Mapping[str, str] = field(default_factory=dict)  # subject, such as an object or an alert -> its problem
+    error: str = ""  # why there is no result
+    mistaken: bool = False  # the error is a mistake in the check
+    versions: Mapping[str, str] = field(default_factory=dict)  # object -> its value of `updated`
+    incomplete: str = ""  # why problems may still be missing
+    unsettled: Mapping[str, str] = field(default_factory=dict)  # like `problems`, for objects in a normal transition
+    numbers: Mapping[str, float] = field(default_factory=dict)  # how bad the problems are, such as the OSDs down
+    fingerprints: Mapping[str, str] = field(default_factory=dict)  # an alert's fingerprint -> its subject
+    has_watchdog: bool = False
+
+    @property
+    def failure(self) -> str:
+        """Why the check does not pass, without what was failing before the run; "" if it passes."""
+        if self.error:
+            return f"cannot be checked: {self.error}"
+        return self._describe_new(self.problems)
+
+    @property
+    def undecided(self) -> str:
+        """Why it is too early to take a node down, even if nothing fails; "" if it is not."""
+        return self.incomplete or self._describe_new(self.unsettled)
+
+    def _describe_new(self, problems: Mapping[str, str]) -> str:
+        known = set(self.check.known)
+        new = [text for subject, text in problems.items() if subject not in known]
+        return names(list(dict.fromkeys(new)), MAX_PROBLEMS)
+
+
+class OldProblems(msgspec.Struct, frozen=True):
+    """What has become of the problems from before the run. The keys are `CHECK: SUBJECT`."""
+
+    remaining: dict[str, str] = {}  # key -> the problem now
+    resolved: tuple[str, ...] = ()
+
+
+def old_problems(results: Iterable[CheckResult]) -> OldProblems:
+    """Sort the problems from before the run by whether they are still there.
+
+    An alert never counts as resolved. Source: Prometheus: when a drain moves its exporter, the alert is pending again,
+    and so disappears for as long as its rule's `for`.
+    """
+    remaining, resolved = {}, []
+    for result in (each for each in results if not each.error and not each.incomplete):
+        name, problems = result.check.name, {**result.problems, **result.unsettled}
+        for subject in result.check.known:
+            if subject in problems:
+                remaining[f"{name}: {subject}"] = f"{name}: {problems[subject]}"
+            elif not result.check.alertmanager:
+                resolved.append(f"{name}: {subject}")
+    return OldProblems(remaining, tuple(resolved))
+
+
+def check_names(checks: Iterable[HealthCheck]) -> str:
+    """Return the names of the checks, for a message."""
+    return ", ".join(check.name for check in checks)

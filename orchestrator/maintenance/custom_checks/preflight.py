@@ -1,0 +1,51 @@
+"""Turn the first results of health checks into findings, and into the checks that the run waits for. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from orchestrator.maintenance.custom_checks.alerts import proxied_service
+from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+
+STORAGE_DEGRADED, UNAVAILABLE, FAILING = "StorageDegraded", "HealthCheckUnavailable", "HealthCheckFailing"
+BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
+#: A run that starts with one of these findings goes past a check that does not pass.
+NOT_PASSING = (FAILING, STORAGE_DEGRADED, UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN)
+#: Source: kube-prometheus, `alertmanager-networkPolicy.yaml`: only Prometheus may connect to the web port.
+_POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's does, allow it or use Alertmanager's URL"
+
+
+def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
+    """Return the checks without what already fails. One that cannot be run is left out: the user has to accept that."""
+    usable = (each for each in results if not each.error)
+    return tuple(
+        msgspec.structs.replace(
+            each.check,
+            known=(*each.problems, *each.unsettled),
+            known_numbers=tuple(each.numbers.items()),
+            needs_watchdog=each.has_watchdog,
+        )
+        for each in usable
+    )
+
+
+def findings(results: Iterable[CheckResult]) -> Iterator[Finding]:
+    """Report the checks that do not pass before the run."""
+    for result in results:
+        check = result.check
+        if result.error:
+            text = f"health check {check.name} cannot be run: {result.error}"
+            remedy = f"fix that, or the check ({check.source}); if you accept this, the run skips the check"
+            if proxied_service(check.alertmanager):
+                remedy += f"\n{_POLICY_HINT}"
+            yield Finding(UNAVAILABLE, Severity.ERROR, CLUSTER, text, remedy)
+        elif result.problems and check.storage:
+            text = f"storage is not healthy, so taking a node down may lose data. {check.name}: {result.failure}"
+            remedy = "wait until it has recovered; if you accept this, the run only waits for new problems"
+            yield Finding(STORAGE_DEGRADED, Severity.ERROR, CLUSTER, text, remedy)
+        elif result.problems:
+            text = f"health check {check.name} already fails, so the run does not wait for this: {result.failure}"
+            yield Finding(FAILING, Severity.WARNING, CLUSTER, text, "")

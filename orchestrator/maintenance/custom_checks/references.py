@@ -1,0 +1,63 @@
+"""Find the fields, values, conditions and types that a health check refers to, but that do not exist. Pure."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from orchestrator.kube import jsonpath, wait_for
+from orchestrator.kube.discovery import ResourceType
+from orchestrator.maintenance.custom_checks.model import HealthCheck
+
+Manifests = Sequence[Mapping[str, Any]]
+
+#: Schemas do not list conditions. Source: k8s.io/api, `apps/v1/types.go`.
+_WORKLOAD_CONDITIONS = {
+    "deployments.apps": ("Available", "Progressing", "ReplicaFailure"),
+    "replicasets.apps": ("ReplicaFailure",),
+    "statefulsets.apps": ("Progressing",),  # with the feature gate StatefulSetRecreateStrategy
+    "daemonsets.apps": (),
+}
+_CONDITION_TYPES = jsonpath.parse(".status.conditions[*].type")
+
+
+def unseen_fields(check: HealthCheck, manifests: Manifests) -> Iterator[wait_for.FieldValue]:
+    """Yield the fields and values that no object has. Only the schema can tell whether one could."""
+    optional = (wait_for.FieldValue(jsonpath.parse(text), None) for text in (check.reasons, check.updated) if text)
+    for each in (*wait_for.requirements((*check.wait_for, *check.unless)), *optional):
+        field = each if isinstance(each, wait_for.FieldValue) else wait_for.FieldValue(_CONDITION_TYPES, None)
+        values = (value for manifest in manifests for value in field.path.find(manifest))
+        if not any(field.value in (None, wait_for.plain(value)) for value in values):
+            yield field
+
+
+def unknown_condition(check: HealthCheck, resource: ResourceType, manifests: Manifests) -> str:
+    """Describe a condition that this kind never has, or that is misspelled; "" if there is none."""
+    defined = _WORKLOAD_CONDITIONS.get(resource.full_name)
+    seen = (str(name) for manifest in manifests for name in _CONDITION_TYPES.find(manifest))
+    known = {name.casefold(): name for name in (*seen, *(defined or ()))}
+    for each in wait_for.requirements((*check.wait_for, *check.unless)):
+        if not isinstance(each, wait_for.StatusCondition) or each.name.casefold() in known:
+            continue
+        missing = f"{resource.kind} has no condition `{each.name}`"
+        if meant := _misspelled(each.name.casefold(), known):
+            return f"{missing}: did you mean `{known[meant]}`?"
+        if defined is not None:
+            return f"{missing}, only {', '.join(defined)}" if defined else f"{missing}: use a JSONPath"
+    return ""
+
+
+def misspelled_type(kind: str, served: Iterable[ResourceType]) -> str:
+    """Return the type that an unknown one is a typo of; "" if there is none."""
+    return _misspelled(kind.lower(), (name for each in served for name in (each.name, each.full_name)))
+
+
+def _misspelled(name: str, known: Iterable[str]) -> str:
+    """Return a name that differs by one added, missing, changed or moved letter. `ipv4` is not a typo of `ipv6`."""
+    for other in difflib.get_close_matches(name, list(known), cutoff=0.8):
+        changes = [line for line in difflib.ndiff(name, other) if line[0] in "+-"]
+        signs = sorted(line[0] for line in changes)
+        if signs in (["+"], ["-"], ["+", "-"]) and not any(line[-1].isdigit() for line in changes):
+            return other
+    return ""

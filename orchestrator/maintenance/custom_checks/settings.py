@@ -1,0 +1,83 @@
+"""The settings that pace rolling maintenance. The settings file and playbooks have the same keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
+
+from orchestrator.maintenance.custom_checks import file
+from orchestrator.maintenance.custom_checks.file import CheckKey, CheckReader, as_written
+from orchestrator.maintenance.custom_checks.model import BUILT_IN, HealthCheck
+from orchestrator.yaml_file import Mistake, compose
+
+BUILTIN = Path(__file__).with_name("builtin.yaml")
+#: A playbook passes its settings to its commands in this variable, as JSON. It is not meant for users.
+FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
+CHECKS = "health-checks"
+_SCALARS = {
+    "health-timeout": CheckKey(
+        "timeout_s", "duration", "", "How long to wait for the health checks; 0 means no limit."
+    ),
+    "load-balancer-delay": CheckKey(
+        "balancer_delay_s", "duration", "", "How long load balancers need to remove or add a node; 0 sets no label."
+    ),
+    "recovery-timeout": CheckKey(
+        "recovery_timeout_s", "duration", "", "How long nodes and workloads may take to recover; 0 means no limit."
+    ),
+    "probe-pods": CheckKey("probe_pods", "boolean", "", "Whether runs try nodes with a temporary pod and Service."),
+}
+KEYS = (CHECKS, *_SCALARS)
+
+
+class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one file sets. None stands for a key that it does not have."""
+
+    checks: tuple[HealthCheck, ...] = ()
+    timeout_s: float | None = None
+    balancer_delay_s: float | None = None
+    recovery_timeout_s: float | None = None
+    probe_pods: bool | None = None
+
+    def overridden_by(self, other: RollSettings) -> RollSettings:
+        """Return the settings of both. A check of `other` replaces the one with the same name."""
+        values = {name: value for name, value in msgspec.structs.asdict(other).items() if value is not None}
+        values["checks"] = tuple({check.name: check for check in (*self.checks, *other.checks)}.values())
+        return msgspec.structs.replace(self, **values)
+
+    @property
+    def enabled_checks(self) -> tuple[HealthCheck, ...]:
+        """The checks that are not turned off."""
+        return tuple(check for check in self.checks if check.enabled)
+
+
+def read(
+    root: yaml.Node | None, path: Path, text: Callable[[yaml.Node], str] = as_written
+) -> tuple[RollSettings, list[Mistake]]:
+    """Read these settings from the top level of a file. Other keys are ignored."""
+    pairs = root.value if isinstance(root, yaml.MappingNode) else ()
+    nodes = {str(key.value).strip(): value for key, value in pairs}
+    reader = CheckReader(path, text)
+    scalars = {key.field: reader.value(name, key, nodes[name]) for name, key in _SCALARS.items() if name in nodes}
+    checks = reader.checks(nodes[CHECKS]) if CHECKS in nodes else ()
+    return RollSettings(checks, **scalars), reader.mistakes
+
+
+@cache
+def defaults() -> RollSettings:
+    """Return the built-in checks and durations."""
+    root, _ = compose(BUILTIN.read_text(encoding="utf-8"))
+    found, _ = read(root, BUILTIN)
+    checks = tuple(msgspec.structs.replace(check, source=BUILT_IN) for check in found.checks)
+    return RollSettings(checks, timeout_s=3600.0, balancer_delay_s=30.0, recovery_timeout_s=600.0, probe_pods=True)
+
+
+def schema() -> Mapping[str, Any]:
+    """Return the JSON Schema of each key."""
+    types = {"duration": ["string", "number"], "boolean": "boolean"}
+    scalars = {name: {"type": types[key.type], "description": key.about} for name, key in _SCALARS.items()}
+    return {CHECKS: file.schema(), **scalars}

@@ -1,0 +1,195 @@
+"""Steps that cordon and uncordon a node, or restore the state in which a run found it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.engine.actions import Converge, Tools
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+    recorded,
+)
+from orchestrator.kube.model import CordonRecord, Node
+from orchestrator.maintenance.drain_rules.conditions import UNCORDONED, DrainConditions
+
+if TYPE_CHECKING:
+    from orchestrator.engine.actions import StepContext
+    from orchestrator.kube.protocols import KubeReader, KubeWriter
+
+#: The name by which `--accept` lets `uncordon` remove somebody else's cordon.
+FOREIGN_CORDON = "ForeignCordon"
+_SCHEDULABLE = "mark the node schedulable again"
+
+
+class CordonFacts(StepFacts, frozen=True, kw_only=True):
+    """Whether a node is cordoned, and by whom. The last three are None without a record on the node."""
+
+    unschedulable: bool = False
+    drain_conditions: bool = False  # the node's conditions still report a drain
+    owner: str | None = None
+    reason: str | None = None
+    run: str | None = None
+
+
+def was_unschedulable(previous: Previous, cordon: str) -> bool:
+    """Return whether the node was already cordoned when the run reached this cordon step."""
+    before = recorded(previous, cordon, CordonFacts)
+    return before is not None and before.unschedulable
+
+
+def describe_cordon(facts: CordonFacts) -> str:
+    """Describe who cordoned the node, and why."""
+    if facts.owner is None:
+        return "cordoned by another tool, no owner recorded"
+    return f"cordoned by {facts.owner}" + (f" ({facts.reason})" if facts.reason else "")
+
+
+def _cordon_of(node: Node) -> CordonFacts:
+    if record := node.cordon:
+        return CordonFacts(unschedulable=node.unschedulable, owner=record.owner, reason=record.reason, run=record.run)
+    return CordonFacts(unschedulable=node.unschedulable)
+
+
+class _UncordonStep(Converge):
+    """Base of the steps that uncordon a node, and clear the conditions of its drain."""
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._conditions = DrainConditions()
+
+    def probe(self, reader: KubeReader, step: Step[Any]) -> CordonFacts:
+        node = reader.node(step.node)
+        return msgspec.structs.replace(_cordon_of(node), drain_conditions=self._conditions.outdated(node))
+
+    def apply(self, writer: KubeWriter, step: Step[Any], facts: CordonFacts, run: StepContext) -> None:
+        # The conditions come first: if the run is killed in between, the cordon shows that the step is not finished.
+        if facts.drain_conditions:
+            self._conditions.set(writer, step.node, UNCORDONED, run)
+        if facts.unschedulable:
+            writer.uncordon(writer.node(step.node))
+
+
+class Cordon(Converge):
+    """Cordon the node. An existing cordon keeps its owner."""
+
+    name = "node.cordon"
+    label = "cordon"
+    doing = "cordoning"
+    quick = True
+
+    class Params(StepParams, frozen=True):
+        """The owner of the cordon and the reason, for the record on the node."""
+
+        owner: str
+        reason: str
+
+    def probe(self, reader: KubeReader, step: Step[Params]) -> CordonFacts:
+        return _cordon_of(reader.node(step.node))
+
+    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+        """Return Done if the node is unschedulable, whoever cordoned it."""
+        if facts.unschedulable:
+            return Done(f"already {describe_cordon(facts)}")
+        return Needed("mark the node unschedulable")
+
+    def apply(self, writer: KubeWriter, step: Step[Params], facts: CordonFacts, run: StepContext) -> None:
+        record = CordonRecord(step.params.owner, step.params.reason, run.run, run.clock.wall())
+        writer.cordon(writer.node(step.node), record)
+
+
+class Uncordon(_UncordonStep):
+    """Uncordon the node, unless another owner cordoned it."""
+
+    name = "node.uncordon"
+    label = "uncordon"
+    doing = "uncordoning"
+    quick = True
+
+    class Params(StepParams, frozen=True):
+        """Who uncordons the node. `force_owner` stores `--accept ForeignCordon`."""
+
+        owner: str
+        force_owner: bool
+
+    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+        """Return Blocked if another owner cordoned the node. Like kubectl, undo a cordon without a recorded owner."""
+        if not facts.unschedulable:
+            if facts.drain_conditions:
+                return Needed("not cordoned, but its conditions still report a drain")
+            return Done("not cordoned")
+        if facts.owner not in (None, step.params.owner) and not step.params.force_owner:
+            return Blocked(
+                f"{step.node} is {describe_cordon(facts)}",
+                f"check with {facts.owner} before you remove their cordon",
+                with_flags=(accept_flag(FOREIGN_CORDON),),
+            )
+        return Needed(describe_cordon(facts))
+
+
+class RestoreScheduling(_UncordonStep):
+    """Undo a run's cordon. Other cordons stay, including one that somebody has taken over since."""
+
+    name = "node.restore_scheduling"
+    label = "remove the run's cordon"
+    quick = True
+
+    class Params(StepParams, frozen=True):
+        """Whether the node was unschedulable before the run that is being undone."""
+
+        found_unschedulable: bool
+
+    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+        """Return Needed only if the run cordoned the node and the record still names the run."""
+        if not facts.unschedulable:
+            return Done("not cordoned")
+        if step.params.found_unschedulable:
+            uncordon = suggest.orchestrator("uncordon", step.node)
+            return Done(f"it was already {describe_cordon(facts)} before that run; to uncordon it: {uncordon}")
+        if facts.run != step.params.of_run:
+            return Done(f"left as it is: {describe_cordon(facts)}, not by that run")
+        return Needed("cordoned by that run")
+
+
+class RestoreCordonState(_UncordonStep):
+    """Uncordon the node at the end of its maintenance, if this run cordoned it."""
+
+    name = "node.return"
+    label = "uncordon"
+
+    class Params(StepParams, frozen=True):
+        """The id of the step that cordoned the node, and the owner."""
+
+        cordon: str
+        owner: str
+
+    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+        """Leave a cordon that is older than the run, or that somebody took over since."""
+        before = recorded(previous, step.params.cordon, CordonFacts)
+        if before is None and not facts.unschedulable:
+            return Blocked("not cordoned yet", "resume the run", until=step.params.cordon, then=_SCHEDULABLE)
+        if not facts.unschedulable:
+            return Done("not cordoned")
+        if before is None or before.unschedulable:
+            return Done("stays cordoned, as it was before this run")
+        if facts.owner not in (None, step.params.owner):
+            return Done(f"left as it is: it is now {describe_cordon(facts)}")
+        return Needed(_SCHEDULABLE)
+
+
+def uncordoned_meanwhile(step: Step[Any], previous: Previous, *, schedulable: bool) -> Blocked | None:
+    """Block disruptive work on a node that the run has cordoned, if somebody has put it back into service since."""
+    lane, _, _ = step.id.rpartition("/")
+    if schedulable and f"{lane}/{Cordon.name}" in previous:
+        return Blocked(f"{step.node} is no longer cordoned", "resume the run to cordon and drain the node again")
+    return None

@@ -1,0 +1,141 @@
+"""Decide which pods a drain evicts, leaves or refuses, with all reasons. Pure.
+
+The result for each pod is kubectl's, except for the differences in `docs/concepts/zero-downtime.md`. All reasons are
+listed, not only the last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from orchestrator.kube.model import PROBE_LABEL
+from orchestrator.kube.workloads import of_daemon_set
+from orchestrator.maintenance.drain_rules.budgets import permanent_blocker
+
+if TYPE_CHECKING:
+    from orchestrator.kube.model import Budget, Pod
+
+
+class PodAction(StrEnum):
+    """What a drain does with a pod."""
+
+    EVICT = "evict"
+    LEAVE = "leave"
+    REFUSE = "refuse"
+
+
+@dataclass(frozen=True, slots=True)
+class Reason:
+    """A reason for a verdict."""
+
+    text: str  # the text for messages
+    flag: str = ""  # the flag that would change the verdict, or ""
+    remedy: str = ""  # a fix that works at any time, so a drain that has started waits for it; "" if there is none
+
+
+DAEMON_SET = Reason("managed by a DaemonSet", "--ignore-daemonsets")
+DAEMON_SET_LEFT = Reason("managed by a DaemonSet; left running")
+MIRROR = Reason("static pod; only its kubelet can remove it")
+EMPTY_DIR = Reason("has emptyDir data, which would be deleted", "--delete-emptydir-data")
+EMPTY_DIR_LOST = Reason("its emptyDir data is deleted")
+NO_CONTROLLER = Reason("has no controller, so nothing would recreate it", "--force")
+NO_CONTROLLER_LOST = Reason("has no controller, so it is deleted permanently")
+LEAVING = Reason("has been terminating for too long; the drain does not wait for it")
+
+
+#: How long finalizers usually keep a pod that has ended. Their owners react to the end of the pod.
+KEPT_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """The flags of a drain that decide about pods, with kubectl's names."""
+
+    force: bool = False
+    ignore_daemonsets: bool = False
+    delete_emptydir_data: bool = False
+    skip_wait_for_delete_timeout_s: int = 0
+    disable_eviction: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PodVerdict:
+    """What happens to a pod, and all reasons."""
+
+    pod: Pod
+    outcome: PodAction
+    reasons: tuple[Reason, ...] = ()
+
+    @property
+    def waits(self) -> bool:
+        """The pod cannot be evicted now, and a drain that has begun waits until somebody fixes that."""
+        return self.outcome is PodAction.REFUSE and all(reason.remedy for reason in self.reasons)
+
+
+def daemon_sets(pods: Iterable[Pod]) -> tuple[tuple[str, str], ...]:
+    """Return the namespace and the name of each DaemonSet that controls one of the pods, sorted."""
+    # Source: kubectl 1.34 and later also check the owner's API group: only `apps/v1` counts. Finished pods are ignored.
+    return tuple(sorted({(p.namespace, p.controller.name) for p in pods if p.controller and _of_daemon_set(p)}))
+
+
+def judge(
+    pod: Pod, rules: Rules, *, missing: Mapping[tuple[str, str], str], budgets: Iterable[Budget], now: float
+) -> PodVerdict:
+    """Decide what a drain by `rules` does with `pod`.
+
+    `missing` has the API server's error for each of `daemon_sets`; "" if the DaemonSet exists.
+    """
+    # Source: k8s.io/kubectl `pkg/drain/filters.go` 1.37: the filters run in this order, and the first one that does not
+    # delete the pod ends the chain.
+    if _left_long_ago(pod, rules, now):
+        return PodVerdict(pod, PodAction.LEAVE, (LEAVING,))
+    if why := kept(pod, now):
+        return PodVerdict(pod, PodAction.LEAVE, (Reason(why),))
+    refusals: list[Reason] = []
+    notes: list[Reason] = []
+    if _of_daemon_set(pod) and pod.controller:
+        why = missing[pod.namespace, pod.controller.name]
+        if not why:
+            outcome, reason = (
+                (PodAction.LEAVE, DAEMON_SET_LEFT) if rules.ignore_daemonsets else (PodAction.REFUSE, DAEMON_SET)
+            )
+            return PodVerdict(pod, outcome, (reason,))
+        orphan = Reason(f"its DaemonSet does not exist ({why})", "" if rules.force else "--force")
+        (notes if rules.force else refusals).append(orphan)
+    if pod.mirror and not refusals:
+        return PodVerdict(pod, PodAction.LEAVE, (MIRROR,))
+    if not pod.finished and PROBE_LABEL not in pod.labels:
+        checks = (
+            (pod.empty_dir, rules.delete_emptydir_data, EMPTY_DIR_LOST, EMPTY_DIR),
+            (pod.controller is None and pod.move is None, rules.force, NO_CONTROLLER_LOST, NO_CONTROLLER),
+        )
+        notes += [note for applies, allowed, note, _ in checks if applies and allowed]
+        refusals += [refusal for applies, allowed, _, refusal in checks if applies and not allowed]
+        if not rules.disable_eviction and (shut := permanent_blocker(pod, budgets, now)):
+            refusals.append(Reason(shut.why, remedy=shut.remedy))
+    if refusals:
+        return PodVerdict(pod, PodAction.REFUSE, tuple(refusals))
+    return PodVerdict(pod, PodAction.EVICT, tuple(notes))
+
+
+def kept(pod: Pod, now: float) -> str:
+    """Describe which finalizers keep the object of an ended pod for longer than usual; "" if none do."""
+    kept_s = pod.kept_s(now)
+    if kept_s is None or kept_s <= KEPT_S:
+        return ""
+    which = "the finalizer" if len(pod.finalizers) == 1 else "the finalizers"
+    return f"it has terminated, and only its owner can remove {which} {', '.join(pod.finalizers)}"
+
+
+def _of_daemon_set(pod: Pod) -> bool:
+    return of_daemon_set(pod) and not pod.finished
+
+
+def _left_long_ago(pod: Pod, rules: Rules, now: float) -> bool:
+    """Apply kubectl's `--skip-wait-for-delete-timeout`: whole seconds since the end of the grace period; 0 is off."""
+    if rules.skip_wait_for_delete_timeout_s <= 0 or pod.deleting_since is None:
+        return False
+    return int(now - pod.deleting_since - pod.deletion_grace_s) > rules.skip_wait_for_delete_timeout_s

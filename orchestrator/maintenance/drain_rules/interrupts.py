@@ -1,0 +1,47 @@
+"""`--interrupt`: workloads whose pods a drain deletes although their PDB is closed. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube.model import Budget, Pod
+from orchestrator.kube.products import Trait, has_trait
+from orchestrator.maintenance.drain_rules.moved_pods import application
+
+FLAG = "--interrupt"
+
+
+def workload_name(pod: Pod) -> str:
+    """Return `NAMESPACE/NAME` of the pod's workload, as the forecast shows it."""
+    identity = application(pod)
+    return f"{identity.namespace}/{identity.name}"
+
+
+def parse_workloads(texts: Iterable[str]) -> tuple[str, ...]:
+    """Return the values of the flag. Raise BadUsage for an invalid one."""
+    names = tuple(texts)
+    for name in names:
+        if not re.fullmatch(r"[^/\s]+/[^/\s]+", name):
+            raise BadUsage(f'invalid {FLAG} "{name}"', remedy="pass a workload as NAMESPACE/NAME, such as shop/db")
+    return names
+
+
+def is_interrupted(pod: Pod, workloads: Collection[str]) -> bool:
+    """Return whether the flag applies to the pod. A pod without a controller would never come back."""
+    return bool(workloads) and pod.controller is not None and workload_name(pod) in workloads
+
+
+def serves_volumes(pod: Pod) -> bool:
+    """Return whether other pods need this one for their volumes."""
+    return has_trait(pod, Trait.SERVES_VOLUMES)
+
+
+def shared_budget(pod: Pod, budgets: Iterable[Budget], pods: Collection[Pod]) -> Budget | None:
+    """Return a PDB of the pod that also protects other workloads, which a deletion would bypass."""
+    for budget in (each for each in budgets if each.covers(pod)):
+        covered = (other for other in pods if budget.covers(other) and not other.finished)
+        if any(application(other) != application(pod) for other in covered):
+            return budget
+    return None

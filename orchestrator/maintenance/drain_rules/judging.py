@@ -1,0 +1,59 @@
+"""Read the pods of a node, and decide what a drain does with each."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from orchestrator.kube.model import Budget, Pod, PodList
+from orchestrator.kube.products import Trait, has_trait
+from orchestrator.kube.protocols import KubeReader
+from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, daemon_sets, judge
+from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, serves_volumes
+from orchestrator.maintenance.drain_rules.params import DrainParams
+
+#: Why a Pending pod is not ready while all goes well. Any other reason, such as `ImagePullBackOff`, may last forever.
+#: Source: kubelet, `pkg/kubelet/kubelet_pods.go` and `status/generate.go`: a pod is Pending while init containers run.
+_STARTING = frozenset({"", "ContainerCreating", "PodInitializing", "ContainersNotReady"})
+
+
+def runs_job(pod: Pod) -> bool:
+    """Return whether the pod does work that completes, or is about to: for a Job, a CI runner or a workflow."""
+    owner = pod.controller
+    if owner is None or pod.mirror or has_trait(pod, Trait.RUNS_FOREVER) or serves_volumes(pod):
+        return False
+    if not pod.completes and (owner.kind, owner.api_version) != ("Job", "batch/v1"):
+        return False
+    starts = pod.phase == "Pending" and pod.waiting_reason in _STARTING
+    return pod.deleting_since is None and (pod.phase == "Running" or starts)
+
+
+@dataclass(frozen=True, slots=True)
+class JudgedPods:
+    """The pods of a node, and what a drain does with each of them."""
+
+    pods: PodList  # the pods that the selector selects, with the resource version for a watch
+    verdicts: tuple[PodVerdict, ...]  # one for each pod
+    budgets: tuple[Budget, ...]  # all PDBs of the cluster; empty if no pod is evicted
+    jobs: tuple[str, ...] = ()  # the keys of the pods that finish before the drain, by `--wait-for-jobs`
+    by_requests: bool = False  # the pods get EvictionRequests
+
+    def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
+        """Return the verdicts with that outcome."""
+        return tuple(v for v in self.verdicts if v.outcome is outcome)
+
+
+def judge_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -> JudgedPods:
+    """Read the pods of `node`, and decide about each of them. `now` is wall-clock time."""
+    pods = reader.pods_on(node, params.pod_selector)
+    rules = params.rules()
+    missing = {key: reader.daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
+    verdicts = tuple(judge(p, rules, missing=missing, budgets=(), now=now) for p in pods.pods)
+    if all(v.outcome is PodAction.LEAVE for v in verdicts):
+        return JudgedPods(pods, verdicts, ())
+    budgets = reader.budgets()
+    verdicts = tuple(
+        judge(p, rules, missing=missing, budgets=() if is_interrupted(p, params.interrupt) else budgets, now=now)
+        for p in pods.pods
+    )
+    jobs = tuple(p.key for p in pods.pods if params.wait_for_jobs_s and runs_job(p))
+    return JudgedPods(pods, verdicts, budgets, jobs=jobs)

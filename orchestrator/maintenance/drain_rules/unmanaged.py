@@ -1,0 +1,149 @@
+"""Find pods that no controller would replace, and predict what happens to each. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from orchestrator.kube.model import Budget, Pod, Workload
+from orchestrator.kube.products import Trait, has_trait
+from orchestrator.kube.workloads import LISTED, Owners
+from orchestrator.maintenance.drain_rules.filters import PodAction, Rules, judge
+from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
+
+
+class UnmanagedKind(StrEnum):
+    """Why no controller would replace a pod."""
+
+    NAKED = "naked"
+    ORPHAN = "orphan"
+    CUSTOM = "custom"
+    STATIC = "static"
+
+
+class PodOutcome(StrEnum):
+    """What happens to a pod."""
+
+    REFUSED = "refused"
+    DELETED = "deleted"
+    STAYS = "stays"
+    OWNER_DECIDES = "owner-decides"
+    LOST = "lost"
+    WITH_NODE = "with-node"
+
+
+@dataclass(frozen=True, slots=True)
+class Consequence:
+    """What a drain or the loss of its node does to a pod."""
+
+    fate: PodOutcome
+    text: str  # the text for messages, with the reason and the flag that would change the outcome
+    data_lost: bool = False  # the contents of its emptyDir volumes are lost
+    flags: tuple[str, ...] = ()  # the flags that together allow a refused eviction; empty if no flag does
+
+
+@dataclass(frozen=True, slots=True)
+class Unmanaged:
+    """A pod that no controller would replace."""
+
+    pod: Pod
+    kind: UnmanagedKind
+    why: str  # the reason, for messages
+    drain: Consequence  # the effect of `drain --ignore-daemonsets`
+    forced: Consequence  # the effect of `drain --ignore-daemonsets --force`
+    lost: Consequence  # the effect of the loss of its node
+
+
+@dataclass(frozen=True, slots=True)
+class UnmanagedResult:
+    """The result of `unmanaged`."""
+
+    nodes: tuple[str, ...]  # the nodes that were checked; empty for all nodes
+    looked_at: int  # the number of pods that were checked
+    pods: tuple[Unmanaged, ...]
+
+
+def unmanaged(
+    pods: Iterable[Pod], workloads: Iterable[Workload], budgets: Iterable[Budget], *, now: float
+) -> tuple[Unmanaged, ...]:
+    """Return those `pods` that no controller would replace, by node, kind and name, except finished ones."""
+    owners = Owners(workloads)
+    all_budgets = tuple(budgets)
+    usual, forced = Rules(ignore_daemonsets=True), Rules(ignore_daemonsets=True, force=True)
+    pods_found = [
+        Unmanaged(
+            pod,
+            kind,
+            _why(kind, pod),
+            drain=_drained(pod, kind, usual, all_budgets, now),
+            forced=_drained(pod, kind, forced, all_budgets, now),
+            lost=_lost(pod, kind),
+        )
+        for pod in pods
+        if not pod.finished and (kind := _kind(pod, owners)) is not None
+    ]
+    order = list(UnmanagedKind)
+    return tuple(sorted(pods_found, key=lambda u: (u.pod.node, order.index(u.kind), u.pod.key)))
+
+
+def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
+    """Return why no controller would replace the pod; None if one would."""
+    # Source: the kubelet sets its Node as the controller of a mirror pod, so `mirror` is checked first.
+    if pod.mirror:
+        return UnmanagedKind.STATIC
+    if pod.controller is None:
+        return UnmanagedKind.NAKED
+    if owners.missing(pod.controller):
+        return UnmanagedKind.ORPHAN
+    known = (pod.controller.kind, pod.controller.api_version.rpartition("/")[0]) in LISTED
+    return None if known or has_trait(pod, Trait.RECREATED) else UnmanagedKind.CUSTOM
+
+
+def _why(kind: UnmanagedKind, pod: Pod) -> str:
+    owner = pod.controller
+    if pod.move and owner is None:
+        return f"left ReplicaSet {pod.move.replica_set} in run {pod.move.run}; to return it: {reattach_command(pod)}"
+    if kind is UnmanagedKind.STATIC:
+        return "static pod: its kubelet runs it from a file on the node"
+    if owner is None:
+        return "no controller"
+    if kind is UnmanagedKind.ORPHAN:
+        return f"its {owner.kind} {owner.name} no longer exists"
+    return f"managed by {owner.kind} {owner.name} ({owner.api_version}), which may not recreate it"
+
+
+def _drained(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budget], now: float) -> Consequence:
+    """Predict the effect of a drain by `rules`."""
+    owner = pod.controller
+    missing = {(pod.namespace, owner.name): "not found"} if owner else {}
+    verdict = judge(pod, rules, missing=missing, budgets=budgets, now=now)
+    if verdict.outcome is PodAction.LEAVE:
+        return Consequence(PodOutcome.STAYS, "stays: only its kubelet can remove it")
+    if verdict.outcome is PodAction.REFUSE:
+        whys = "; ".join(r.text + (f" ({r.flag} allows it)" if r.flag else "") for r in verdict.reasons)
+        flags = tuple(dict.fromkeys(r.flag for r in verdict.reasons))
+        return Consequence(PodOutcome.REFUSED, f"blocks the drain: {whys}", flags=flags if all(flags) else ())
+    if pod.move:
+        return Consequence(PodOutcome.DELETED, "deleted, because its ReplicaSet has a new pod")
+    if kind is UnmanagedKind.CUSTOM:
+        return Consequence(
+            PodOutcome.OWNER_DECIDES, f"evicted{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
+        )
+    return Consequence(PodOutcome.DELETED, f"deleted permanently{_DATA[pod.empty_dir]}", pod.empty_dir)
+
+
+_DATA = {True: ", with its emptyDir data", False: ""}
+
+
+def _lost(pod: Pod, kind: UnmanagedKind) -> Consequence:
+    """Predict the effect of the permanent loss of the node."""
+    # Source: the controller manager deletes the pods of an unreachable node after their tolerationSeconds (300 by
+    # default), and what is left when the Node object goes; only a controller makes new ones. A kubelet that does come
+    # back starts its static pods from their files.
+    if kind is UnmanagedKind.STATIC:
+        return Consequence(PodOutcome.WITH_NODE, "lost with the node; its kubelet restarts it if the node returns")
+    if kind is UnmanagedKind.CUSTOM:
+        text = f"lost{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
+        return Consequence(PodOutcome.OWNER_DECIDES, text, pod.empty_dir)
+    return Consequence(PodOutcome.LOST, f"lost permanently{_DATA[pod.empty_dir]}", pod.empty_dir)

@@ -1,0 +1,248 @@
+"""Write the files of an export: a directory, or one archive."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+import tarfile
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Self
+
+import msgspec
+import yaml
+
+from orchestrator.compression import import_zstd
+from orchestrator.errors import BadUsage, StoreError
+from orchestrator.maintenance.exports.layout import INDEX, ObjectPath, parse_path
+from orchestrator.output.manifests import as_yaml
+from orchestrator.paths import refuse_special_file
+
+#: The ending of an archive.
+ARCHIVE = ".tar.zst"
+#: A comment with a fact about the object; see `orchestrator.kube.manifests`.
+_FACT = re.compile(r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE)
+#: Facts that are too long to put before the object.
+_LONG = ("managedFields", "lastApplied")
+_OBJECT = ("apiVersion", "kind", "metadata")
+_METADATA = ("name", "namespace", "labels", "annotations")
+
+
+def as_file(manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> bytes:
+    """Format an object. Comments hold what a restore needs but a manifest has no field for."""
+    lines = {name: f"# {name}: {json.dumps(fact)}\n" for name, fact in facts.items()}
+    before = "".join(line for name, line in lines.items() if name not in _LONG)
+    after = "".join(line for name, line in lines.items() if name in _LONG)
+    # The well-known fields come first and all others by name, so that the text is always the same.
+    by_name: dict[str, Any] = msgspec.to_builtins(manifest, order="deterministic")
+    if isinstance(metadata := by_name.get("metadata"), dict):
+        by_name["metadata"] = _first(_METADATA, metadata)
+    return (before + as_yaml(_first(_OBJECT, by_name)) + after).encode(errors="surrogateescape")
+
+
+def _first(names: Sequence[str], fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: fields[name] for name in names if name in fields} | fields
+
+
+def read_facts(text: str) -> dict[str, Any]:
+    """Return the facts in the comments of a file. Raise ValueError if a comment is not JSON."""
+    return {name: json.loads(fact) for name, fact in _FACT.findall(text)}
+
+
+def _index_file(index: Mapping[str, Any]) -> bytes:
+    """Format the index. It is also an empty List, so that `kubectl apply -R` ignores it."""
+    return as_file({"apiVersion": "v1", "kind": "List", "items": [], "format": 1, **index}, {})
+
+
+class ExportWriter:
+    """Writes the files of an export. Unchanged files from the previous export are not touched. Thread-safe."""
+
+    def __init__(self, target: Path, *, private: bool) -> None:
+        """Check the target: a directory, or the name of an archive. Nothing is written before the first file.
+
+        If `private`, only this user may read the files.
+        """
+        self.former: Mapping[str, Any] = {}  # the index of the export that the directory already has
+        self._target = target
+        self._archive = target.name.endswith(ARCHIVE)
+        self._private = private
+        self._written: set[str] = set()
+        self._directories: dict[str, bool] = {}  # those that exist -> whether they did before this export
+        self._lock = threading.Lock()
+        self._closed = False
+        self._temporary: tempfile.TemporaryDirectory[str] | None = None
+        self._directory = target
+        try:
+            refuse_special_file(target)
+            self._check_archive() if self._archive else self._check_directory()
+        except OSError as err:
+            raise BadUsage(f"cannot use {target}: {err.strerror}", remedy=f"ls -ld {target}") from err
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        with self._lock:  # threads that were left behind write nothing more
+            self._closed = True
+            if self._temporary:
+                self._temporary.cleanup()
+
+    def _check_archive(self) -> None:
+        if self._target.is_dir():
+            raise BadUsage(
+                f"{self._target} is a directory", remedy="use a file name, or a directory without this suffix"
+            )
+        if not self._target.parent.is_dir():
+            raise BadUsage(f"directory {self._target.parent} not found", remedy=f"mkdir -p {self._target.parent}")
+
+    def _check_directory(self) -> None:
+        if not self._target.exists():
+            return
+        if not self._target.is_dir():
+            raise BadUsage(f"{self._target} is a file", remedy=f"use a directory, or an archive: FILE{ARCHIVE}")
+        mode = stat.S_IMODE(self._target.stat().st_mode)
+        if self._private and mode & 0o077:
+            raise BadUsage(
+                f"{self._target} would contain Secrets, but other users can access it (mode {mode:04o})",
+                remedy=f"chmod 700 {self._target}",
+            )
+        if (self._target / INDEX).exists():
+            self.former = parse_index((self._target / INDEX).read_bytes(), self._target / INDEX)
+        elif others := sorted(path.name for path in self._target.iterdir() if not path.name.startswith(".")):
+            raise BadUsage(
+                f"{self._target} is not an export, and contains other files, such as {others[0]}",
+                remedy="use a new directory",
+            )
+
+    def former_content(self, path: str) -> bytes | None:
+        """Return a file of the former export, or None."""
+        if self._make_directory(path):
+            with suppress(OSError), open(f"{self._directory}/{path}", "rb") as file:  # noqa: PTH123  faster than Path
+                return file.read()
+        return None
+
+    def add(self, path: str, content: bytes) -> None:
+        """Write the file of an object. After the end of the block, do nothing."""
+        try:
+            with self._lock:
+                if self._closed:
+                    return
+                self._start()
+                if self.former_content(path) != content:
+                    self._write(path, content)
+                self._written.add(path)
+        except OSError as err:
+            raise _unwritable(self._target, err) from err
+
+    def finish(self, index: Mapping[str, Any], *, keeps: Callable[[ObjectPath], bool]) -> None:
+        """Delete the files of objects that are gone, and write the index.
+
+        `keeps` decides whether to keep an object's file although it was not written.
+        """
+        try:
+            self._start()
+            exported = _exported(self.former) | _exported(index)
+            for path in self._old_files():
+                ref = parse_path(path)
+                # The user's own files may have similar names, such as apps/base/kustomization.yaml.
+                if ref and (ref.resource, ref.group) in exported and not keeps(ref):
+                    self._delete(path)
+            content = _index_file(index)
+            if self.former_content(INDEX) != content:
+                self._write(INDEX, content)
+            if self._archive:
+                self._pack()
+        except OSError as err:
+            raise _unwritable(self._target, err) from err
+
+    def _start(self) -> None:
+        """Create the directory. Until the end, the index says that the export is not complete."""
+        if "" in self._directories:
+            return
+        if self._archive:
+            self._temporary = tempfile.TemporaryDirectory(dir=self._target.parent, prefix=f".{self._target.name}.")
+            self._directory = Path(self._temporary.name)
+        else:
+            self._directory.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
+        self._directories[""] = True
+        self._write(INDEX, _index_file({**self.former, "complete": False}))
+
+    def _make_directory(self, path: str) -> bool:
+        """Create the directory of a file. Return whether it existed before this export."""
+        directory = path.rpartition("/")[0]
+        existed = self._directories.get(directory)
+        if existed is None:
+            full_path = self._directory / directory
+            existed = full_path.is_dir()
+            full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
+            self._directories[directory] = existed
+        return existed
+
+    def _write(self, path: str, content: bytes) -> None:
+        self._make_directory(path)
+        mode = 0o600 if self._private else 0o666
+        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+        with os.fdopen(os.open(f"{self._directory}/{path}", flags, mode), "wb") as file:
+            if self._private:
+                os.fchmod(file.fileno(), mode)
+            file.write(content)
+
+    def _old_files(self) -> Iterator[str]:
+        """Yield the files below the directory that this export did not write, except in hidden directories."""
+        for directory, below, names in os.walk(self._directory):
+            if Path(directory) == self._directory:
+                below[:] = [name for name in below if not name.startswith(".")]
+            for name in names:
+                path = (Path(directory) / name).relative_to(self._directory).as_posix()
+                if path not in self._written:
+                    yield path
+
+    def _delete(self, path: str) -> None:
+        file = self._directory / path
+        file.unlink()
+        with suppress(OSError):  # the first one that is not empty
+            for directory in file.relative_to(self._directory).parents:
+                if directory != Path():
+                    (self._directory / directory).rmdir()
+
+    def _pack(self) -> None:
+        """Pack the files by name, without times and owners, so that the same files give the same archive."""
+        packed = self._directory / f"packed{ARCHIVE}"
+        mode = 0o600 if self._private else 0o644
+
+        def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+            entry.uid = entry.gid = entry.mtime = 0
+            entry.uname = entry.gname = ""
+            entry.mode = mode
+            return entry
+
+        with import_zstd().ZstdFile(packed, "wb") as file, tarfile.open(fileobj=file, mode="w|") as tar:
+            for path in (INDEX, *sorted(self._written)):
+                tar.add(self._directory / path, path, recursive=False, filter=anonymous)
+        packed.chmod(mode)
+        packed.replace(self._target)
+
+
+def _exported(index: Mapping[str, Any]) -> set[tuple[str, str]]:
+    """Return the resources of an export, with their groups."""
+    return {(kind["resource"], kind["apiVersion"].rpartition("/")[0]) for kind in index.get("kinds", ())}
+
+
+def parse_index(content: bytes, path: Path) -> Mapping[str, Any]:
+    """Return the index of an export. `path` is its name in messages."""
+    with suppress(yaml.YAMLError, UnicodeDecodeError):
+        index = yaml.safe_load(content)
+        if isinstance(index, dict) and index.get("format") == 1:
+            return index
+    raise BadUsage(f"{path} is not an export index that this version can read", remedy="use another export")
+
+
+def _unwritable(path: Path, err: OSError) -> StoreError:
+    return StoreError(
+        f"cannot write {path}: {err.strerror}", remedy=f"check permissions and free space: ls -ld {path}; df -h {path}"
+    )

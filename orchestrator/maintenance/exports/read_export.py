@@ -1,0 +1,221 @@
+"""Read the objects of an export, or of other manifests."""
+
+from __future__ import annotations
+
+import json
+import os
+import tarfile
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+
+from orchestrator.compression import import_zstd
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.exports.files import ARCHIVE, parse_index, read_facts
+from orchestrator.maintenance.exports.layout import ENCRYPTED, INDEX
+from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
+from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
+from orchestrator.output.text import count
+from orchestrator.text import names
+
+#: The endings that `kubectl apply -R` reads.
+MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
+
+
+class ExportedObject(NamedTuple):
+    """An object of a file."""
+
+    path: str
+    manifest: dict[str, Any]
+    facts: dict[str, Any]  # see `orchestrator.kube.manifests`
+
+
+@dataclass(frozen=True, slots=True)
+class Export:
+    """An export, or other manifests. Each call reads the files again, one at a time."""
+
+    source: Path
+    index: Mapping[str, Any]  # empty without an index
+    others: set[str] = field(default_factory=set)  # files in the directory that contain no Kubernetes objects
+    content: bytes | None = field(default=None, repr=False)  # of a single file: a pipe can be read only once
+
+    @property
+    def title(self) -> str:
+        """The source as shown in messages. An archive's path is omitted, because it may be a temporary copy."""
+        return self.source.name if self.source.name.endswith(ARCHIVE) else str(self.source)
+
+    @property
+    def is_single_file(self) -> bool:
+        """Whether the source is neither a directory nor an archive."""
+        return self.content is not None
+
+    def files(self, wanted: Callable[[str], bool] = lambda _: True) -> Iterator[tuple[str, bytes]]:
+        """Yield the path and the contents of each wanted file, except for the index and hidden files."""
+        if self.content is None:
+            yield from _files(self.source, lambda path: path != INDEX and wanted(path))
+        else:
+            name = self.source.name
+            yield name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml", self.content
+
+    def name_of(self, path: str) -> str:
+        """Return the name of one of `files` for messages."""
+        return str(self.source) if self.is_single_file else f"{self.source}/{path}"
+
+    def notes(self) -> Iterator[str]:
+        """Yield notes for the user. Call this after reading all files."""
+        if self.others:
+            yield f"skipped {count(len(self.others), 'file')} without objects: {names(sorted(self.others), 5)}"
+
+    def objects(self, decrypt: Callable[[bytes], bytes] | None = None) -> Iterator[ExportedObject]:
+        """Yield the objects of all manifests. Without `decrypt`, encrypted Secrets are skipped."""
+        for path, content in self.files():
+            yield from self.objects_of(path, content, decrypt)
+
+    def objects_of(
+        self, path: str, content: bytes, decrypt: Callable[[bytes], bytes] | None = None
+    ) -> Iterator[ExportedObject]:
+        """Yield the objects of one of `files`, like `objects`."""
+        if path.endswith(ENCRYPTED) and decrypt:
+            content = decrypt(content)
+        elif not path.endswith(MANIFEST_SUFFIXES):
+            return
+        name = self.name_of(path)
+        text = as_text(name, content)
+        manifests = list(list_items(parse_documents(name, text)))
+        facts = _parse_facts(name, text)
+        if not self.is_single_file and manifests and not any(map(is_meant_for_clusters, manifests)):
+            self.others.add(path)
+            return
+        for manifest in manifests:
+            if not is_object(manifest):
+                raise BadUsage(
+                    f"{self.name_of(path)}: not a Kubernetes object: it needs apiVersion, kind and metadata.name",
+                    remedy="fix or remove the file; a numeric name needs quotes",
+                )
+            yield ExportedObject(path, manifest, facts)
+
+
+def read_export(source: Path) -> Export:
+    """Open an export, a directory of manifests, or one file with manifests."""
+    if not source.name.endswith(ARCHIVE):
+        try:
+            if not source.is_dir():
+                return Export(source, {}, content=read_file(source))
+        except OSError as err:
+            raise _unreadable(source, err) from err
+    for _, content in _files(source, lambda path: path == INDEX):
+        return Export(source, parse_index(content, source / INDEX))
+    return Export(source, {})
+
+
+def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, bytes]]:
+    """Yield the path and the contents of each wanted file below the source, by name."""
+    try:
+        if source.name.endswith(ARCHIVE):
+            yield from _unpack(source, wanted)
+        else:
+            for directory, below, names in os.walk(source):
+                below[:] = sorted(name for name in below if not name.startswith("."))
+                for name in sorted(name for name in names if not name.startswith(".")):
+                    file = Path(directory, name)
+                    path = file.relative_to(source).as_posix()
+                    if wanted(path):
+                        yield path, read_file(file)
+    except OSError as err:
+        raise _unreadable(source, err) from err
+
+
+def _unreadable(source: Path, err: OSError) -> BadUsage:
+    path = err.filename or source
+    return BadUsage(f"cannot read {path}: {err.strerror}", remedy=f"ls -ld {path}")
+
+
+def _unpack(archive: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, bytes]]:
+    """Yield the same from an archive."""
+    zstd = import_zstd()
+    try:
+        with zstd.ZstdFile(archive) as file, tarfile.open(fileobj=file, mode="r|") as tar:
+            for entry in tar:
+                if entry.isfile() and wanted(entry.name) and (content := tar.extractfile(entry)):
+                    yield entry.name, read_stream(f"{archive}/{entry.name}", content)
+    except (zstd.ZstdError, tarfile.TarError, EOFError) as err:
+        raise BadUsage(f"{archive} is damaged: {err}", remedy="use another export") from err
+
+
+def parse_documents(
+    name: str, text: str, *, text_fields: Collection[str] = (), split_appended: bool = False
+) -> list[Any]:
+    """Like `read_documents`, but raise BadUsage with the file name, the line and the cause."""
+    remedy = "fix or remove the file"
+    try:
+        return read_documents(text, text_fields=text_fields, split_appended=split_appended)
+    except json.JSONDecodeError as err:
+        raise BadUsage(f"{name}:{err.lineno}: {err.msg}", remedy=remedy) from err
+    except yaml.MarkedYAMLError as err:
+        line = f":{err.problem_mark.line + 1}" if err.problem_mark else ""
+        if "{{" in text:
+            remedy = "if it is a Helm template, render it first (helm template), or remove the file"
+        raise BadUsage(f"{name}{line}: {err.problem}", remedy=remedy) from err
+    except yaml.YAMLError as err:
+        raise BadUsage(f"{name}: not JSON or YAML: it contains control characters", remedy=remedy) from err
+    except RecursionError as err:
+        raise BadUsage(f"{name}: {TOO_DEEP}", remedy=remedy) from err
+    except (ValueError, OverflowError) as err:
+        raise BadUsage(f"{name}: {err}", remedy=remedy) from err
+
+
+def _parse_facts(name: str, text: str) -> dict[str, Any]:
+    try:
+        return read_facts(text)
+    except (ValueError, RecursionError) as err:
+        message = f"{name}: a comment written by `resources export` is not valid JSON"
+        raise BadUsage(message, remedy="fix or remove the file") from err
+
+
+def is_list(document: object) -> bool:
+    """Return whether a document is a List. Source: apimachinery, `unstructured/helpers.go`: it has `items`."""
+    return isinstance(document, dict) and isinstance(document.get("items", ""), list | None)
+
+
+def item_type(document: Mapping[str, Any]) -> dict[str, str]:
+    """Return `apiVersion` and `kind` of the items of a typed list, such as a PodList. Empty for a generic List."""
+    match document:
+        case {"apiVersion": str(version), "kind": str(kind)} if kind.endswith("List") and kind != "List":
+            return {"apiVersion": version, "kind": kind.removesuffix("List")}
+        case _:
+            return {}
+
+
+def list_items(documents: Iterable[Any]) -> Iterator[Any]:
+    """Yield the objects of documents, with Lists and arrays replaced by their items."""
+    for document in documents:
+        if isinstance(document, list):
+            yield from list_items(document)
+        elif is_list(document):
+            # Source: apimachinery, `unstructured/helpers.go`, decodeToList: the API server omits the type of items.
+            inherited = item_type(document)
+            for item in list_items(document["items"] or ()):
+                yield inherited | item if inherited and isinstance(item, dict) else item
+        else:
+            yield document
+
+
+def is_meant_for_clusters(document: object) -> bool:
+    """Distinguish manifests, even invalid ones, from other tools' files, such as values.yaml and kustomization.yaml."""
+    match document:
+        case {"apiVersion": str(version), "kind": str(), **rest}:
+            return "metadata" in rest and not version.startswith("kustomize.config.k8s.io/")
+        case _:
+            return False
+
+
+def is_object(manifest: object) -> bool:
+    """Return whether a document has a type and a name."""
+    match manifest:
+        case {"apiVersion": str(), "kind": str(), "metadata": {"name": str()} as metadata}:
+            return isinstance(metadata.get("namespace") or "", str)
+        case _:
+            return False

@@ -1,0 +1,58 @@
+"""Write objects that are in memory in the form of an export: `etcd extract`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from orchestrator.errors import BadUsage
+from orchestrator.kube.manifests import applicable, created_again
+from orchestrator.maintenance.exports.files import ExportWriter, as_file
+from orchestrator.maintenance.exports.layout import ObjectPath, path_of
+
+
+def open_new_export(target: Path) -> ExportWriter:
+    """Check that Secrets can be written there, and that no other export would be replaced."""
+    writer = ExportWriter(target, private=True)
+    if writer.former:
+        raise BadUsage(f"{target} already contains an export", remedy="use a new directory")
+    return writer
+
+
+def write_objects(
+    writer: ExportWriter,
+    objects: Sequence[Mapping[str, Any]],
+    resources: Mapping[tuple[str, str], str],
+    *,
+    namespace: str,
+    raw: bool,
+    unread: str,
+) -> int:
+    """Write the objects in a namespace, including Secrets, and return how many have a file.
+
+    `resources` has the resource, such as `deployments`, by apiVersion and kind. With `raw`, all objects are written
+    with all fields. `unread` is why some objects are missing, or "".
+    """
+    kinds = {}
+    written = [stored for stored in objects if raw or not created_again(stored)]
+    for stored in written:
+        version, kind, metadata = stored["apiVersion"], stored["kind"], stored["metadata"]
+        resource, within = resources[version, kind], metadata.get("namespace", "")
+        made = applicable(stored)
+        content = as_file(stored, {}) if raw else as_file(made.manifest, made.facts)
+        writer.add(path_of(ObjectPath(within, resource, version.rpartition("/")[0], metadata["name"])), content)
+        kinds[resource, version] = {
+            "apiVersion": version, "kind": kind, "resource": resource, "namespaced": bool(within),
+        }  # fmt: skip
+    index = {
+        "complete": not unread,
+        "raw": raw,
+        "secrets": "plain",
+        "selection": {"namespaces": [namespace]},
+        "kinds": [kinds[key] for key in sorted(kinds)],
+        "unread": {"objects": unread} if unread else {},
+        "encrypted": {},
+    }
+    writer.finish(index, keeps=lambda _: False)
+    return len(written)

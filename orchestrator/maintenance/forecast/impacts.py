@@ -1,0 +1,440 @@
+"""Give each pod of a simulation its verdict, with a reason and a hint, and find what all simulations agree on. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+
+from orchestrator.kube.admission import RefusedBy
+from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Workload
+from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
+from orchestrator.kube.selectors import Selector
+from orchestrator.kube.workloads import ApplicationKey, replicated
+from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, closed
+from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
+from orchestrator.maintenance.drain_rules.judging import runs_job
+from orchestrator.maintenance.drain_rules.moved_pods import application
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain_rules.placement import may_return
+from orchestrator.maintenance.forecast import scheduler
+from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
+from orchestrator.maintenance.forecast.facts import PodImpact, Verdict, worst
+from orchestrator.maintenance.forecast.handlings import obstacle_of
+from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
+from orchestrator.maintenance.forecast.moves import SENTENCE, MoveRules
+from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
+from orchestrator.maintenance.forecast.scheduler import Unfit
+from orchestrator.maintenance.forecast.simulations import Departure, Removal
+from orchestrator.output.text import ago, count
+from orchestrator.text import names, shorten
+
+#: A Job waits at least this long before it replaces a pod. Source: `pkg/controller/job`, `DefaultJobPodFailureBackOff`.
+_JOB_BACKOFF_S = 10.0
+#: Rules that keep a second pod of a workload off a node.
+_ONE_EACH = frozenset({scheduler.ANTI_AFFINITY, scheduler.PORT, scheduler.VOLUME, scheduler.SPREAD})
+#: The least informative reasons come last.
+_LAST = {why: place for place, why in enumerate((scheduler.SELECTOR, *scheduler.CLOSED_NODES), start=1)}
+_ROOM = "uncordon or add a node, or lower the pod's resource requests"
+_REMEDIES = {
+    scheduler.SELECTOR: "label another node to match its nodeSelector or node affinity",
+    scheduler.VOLUME: "add a node that can mount its volume",
+    scheduler.SPREAD: "set `nodeTaintsPolicy: Honor` or `ScheduleAnyway` in its topologySpreadConstraints",
+    scheduler.AFFINITY: "free up room next to the pods that it needs, or make its pod affinity preferred",
+    scheduler.ANTI_AFFINITY: "add a node, or make the anti-affinity preferred instead of required",
+    **dict.fromkeys((scheduler.PORT, *scheduler.CLOSED_NODES), "uncordon or add a node"),
+}
+_MOVES_FIRST = "its replacement starts first"
+_REQUESTS_FAIL = "a few requests may fail: it has no preStop hook, and"
+_LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
+_REPLACE = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
+_MAY_MOVE_TWICE = "its new pods may be scheduled on nodes that are drained later"
+_DEPENDS = "its pods may not fit, depending on the eviction order and on which nodes the scheduler picks"
+_SHORT = "there is not enough room for all pods, and this workload's may be the ones that stay Pending"
+
+
+def no_node(unfit: Unfit) -> tuple[str, str]:
+    """Return why a pod cannot be scheduled, and a hint."""
+    reasons = sorted(unfit.reasons, key=lambda why: (_LAST.get(why, 0), -unfit.reasons[why], why))
+    listed = ", ".join(f"{why} ({count(unfit.reasons[why], 'node')})" for why in reasons)
+    return f"its new pod cannot be scheduled: {listed}", _REMEDIES.get(next(iter(reasons), ""), _ROOM)
+
+
+def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
+    """Describe why the simulations cannot predict whether the pod fits; "" if they can."""
+    rules, unread = pod.scheduling, lookup.facts.unread
+    selectors = [term.namespace_selector for term in (*rules.affinity, *rules.anti_affinity)]
+    reasons = {
+        f"it uses the custom scheduler {rules.scheduler}": rules.scheduler != DEFAULT_SCHEDULER,
+        "it claims devices, and the forecast cannot tell which nodes have them": rules.devices and not unfit,
+        "its volumes could not be read, and may bind it to a node": pod.claims and "volumes" in unread and not unfit,
+        "its affinity rules depend on namespace labels, which could not be read": any(
+            _needs_labels(lookup, selector) for selector in selectors
+        ),
+        "it fits only if the scheduler preempts lower-priority pods": unfit and unfit.preempts,
+    }
+    return next((why for why, applies in reasons.items() if applies), "")
+
+
+def _needs_labels(lookup: Lookup, selector: Selector | None) -> bool:
+    """Return whether a selector of namespaces asks for labels that could not be read."""
+    keys = selector.keys if selector else set()
+    return "namespaces" in lookup.facts.unread and bool(keys - {NAMESPACE_NAME})
+
+
+def job_fails(lookup: Lookup, pod: Pod, pods: int, *, disrupted: bool) -> str:
+    """Return the rule that fails the pod's Job if it loses `pods` pods, or "". `disrupted`: they are evicted."""
+    workload = lookup.workload(pod)
+    if workload is None or workload.job is None:
+        return ""
+    action = workload.job.on_disruption if disrupted else "Count"
+    if action in ("FailJob", "FailIndex"):
+        return f"podFailurePolicy: {action}"
+    return workload.job.limit if action == "Count" and pods > workload.job.retries else ""
+
+
+def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, alone: bool) -> PodImpact:
+    """Add how the pod's replacement differs from it. `alone`: no other pod of its workload stays Ready."""
+    lost = {EmptyDirContent.DATA, EmptyDirContent.REPLICATED} if alone else {EmptyDirContent.DATA}
+    mounts = () if runs_job(pod) else pod.empty_dir_mounts  # a Job's verdict covers its work
+    return replace(
+        impact,
+        data_paths=tuple(each.path for each in mounts if each.content in lost),
+        scratch_paths=tuple(each.path for each in mounts if each.content not in lost),
+        changes_revision=_changes_revision(lookup.workload(pod), pod),
+        manual_step="" if runs_job(pod) else pod.manual_step,
+    )
+
+
+def _changes_revision(workload: Workload | None, pod: Pod) -> bool:
+    # Source: `pkg/controller/statefulset`, newVersionedStatefulSetPod: only ordinals below the partition keep theirs.
+    own, ordinal = pod.labels.get("controller-revision-hash"), pod.name.rpartition("-")[2]
+    if workload is None or workload.kind != "StatefulSet" or not (own and workload.revision and ordinal.isdecimal()):
+        return False
+    return own != workload.revision and int(ordinal) >= workload.partition
+
+
+def about(seconds: float | None) -> str:
+    """Describe for how long a pod is missing."""
+    return "until its new pod is Ready" if seconds is None else f"for about {ago(max(1.0, seconds))}"
+
+
+def _named(budget: Budget) -> str:
+    return f"PDB {budget.name} ({budget.rule})"
+
+
+def _interrupt_hint(pod: Pod) -> str:
+    return f"accept its downtime with `--interrupt {workload_name(pod)}`"
+
+
+class ImpactRules:
+    """Judges the departures of simulations."""
+
+    def __init__(self, lookup: Lookup, flags: DrainParams, rules: MoveRules, removed: Container[str]) -> None:
+        self._lookup = lookup
+        self._removed = removed  # nodes that do not come back
+        self._flags = flags
+        self._rules = rules
+        self._has_autoscaler = has_autoscaler(lookup.facts)
+        self._on_demand: dict[str, bool] = {}  # by the key of the PDB
+
+    def of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
+        """Return the impact of each departure of a workload."""
+        needs_person = any(each.pod.manual_step for each in departures)
+        start_s = None if needs_person else self._lookup.start_s(identity)
+        return [
+            with_side_effects(
+                self._lookup, self._impact(identity, each, len(departures), start_s), each.pod, alone=self._outage(each)
+            )
+            for each in departures
+        ]
+
+    def _impact(self, identity: ApplicationKey, departure: Departure, pods: int, start_s: float | None) -> PodImpact:
+        pod, unfit = departure.pod, departure.unfit
+        impact = PodImpact(pod.key, departure.node, Verdict.MOVES, "")
+        if unfit:
+            impact = replace(impact, pending=True, lacks=unfit.lacks, shut_out=unfit.shut_out)
+        if not departure.left:
+            return self._blocked(impact, departure)
+        if (identity.kind == "Job" or runs_job(pod)) and (job := self._job(impact, departure, pods)):
+            return job
+        if (pinned := departure.removal is Removal.RETURNS) or may_return(pod):
+            why = "its template sets spec.nodeName" if pinned else "it tolerates the cordon"
+            return replace(impact, verdict=Verdict.STAYS, why=f"{why}, so its new pod may start on the same node")
+        if departure.removal is Removal.DELETED:
+            return replace(impact, verdict=Verdict.LOST, why="it has no controller, so nothing would recreate it")
+        if why := why_unpredictable(self._lookup, pod, unfit):
+            found = replace(impact, verdict=Verdict.UNKNOWN, why=why)
+        else:
+            found = self._unplaced(impact, departure, unfit) if unfit else self._placed(impact, departure, start_s)
+            found = (
+                self._with_webhooks(found, departure)
+                if self._outage(departure)
+                else self._with_requests(found, departure)
+            )
+        return self._with_data(self._with_admission(found, pod), departure)
+
+    def _with_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
+        """Add that requests may fail while the workload's other pods keep serving."""
+        keeps_serving = impact.is_degraded or (impact.verdict is Verdict.MOVES and impact.routine)
+        if departure.moved_first or not keeps_serving:
+            return impact
+        why = self._rules.why_requests_fail(departure.pod, replaced=False, alone=departure.alone)
+        return replace(impact, why=f"{impact.why}; {_REQUESTS_FAIL} {why}", drops_requests=True) if why else impact
+
+    def _with_admission(self, impact: PodImpact, pod: Pod) -> PodImpact:
+        """Add what the dry run of the new pod has found."""
+        refusal = self._rules.refusal_of_new_pod(pod)
+        if refusal is None or impact.stops:
+            return impact
+        says = shorten(refusal.message, SENTENCE)
+        if refusal.by is RefusedBy.KUBERNETES:
+            why, remedy = f"its new pod would be rejected: {says}", "fix its pod template or its namespace"
+            return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, gap_s=None, stops=Verdict.NEVER)
+        return replace(
+            impact, verdict=Verdict.UNKNOWN, why=f"a dry run of its new pod was rejected: {says}", gap_s=None
+        )
+
+    def _with_data(self, impact: PodImpact, departure: Departure) -> PodImpact:
+        """Add the data that the new pod will not have."""
+        pod = departure.pod
+        notes = [f"the data in its ephemeral volume {name} is deleted" for name in pod.ephemeral_volumes]
+        returns = impact.pending and departure.node not in self._removed
+        paths = [] if returns else self._lookup.host_paths(pod)
+        notes += [f"the data in {path} stays on {departure.node}" for path in paths]
+        if not notes:
+            return impact
+        return replace(impact, why="; ".join([impact.why, *notes]), leaves_data=bool(paths), routine=False)
+
+    def _moved(self, impact: PodImpact, pod: Pod) -> PodImpact:
+        why_labels_stay = self._rules.why_requests_fail(pod, replaced=True, alone=False)
+        why = f"no downtime: {_MOVES_FIRST}"
+        if why_labels_stay:
+            why = f"{_MOVES_FIRST}, but {_REQUESTS_FAIL} {why_labels_stay}"
+        return replace(impact, why=why, gap_s=0.0, routine=True, drops_requests=bool(why_labels_stay))
+
+    def _why_evicted(self, departure: Departure) -> str:
+        """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
+        obstacle = obstacle_of(self._rules, departure)
+        return f"; its replacement cannot start first: {obstacle.why}" if obstacle else ""
+
+    # ---- pods that leave ---------------------------------------------------------------------------------------------
+
+    def _job(self, impact: PodImpact, departure: Departure, pods: int) -> PodImpact | None:
+        """Return the impact on a pod that runs to completion, unless it starts again as other pods do."""
+        age, kind = ago(self._lookup.facts.now - departure.pod.created), application(departure.pod).kind
+        if departure.removal is Removal.FINISHES:
+            why = f"the drain waits up to {ago(self._flags.wait_for_jobs_s)} for the {kind}, which has run for {age}"
+            return replace(impact, verdict=Verdict.WAITS, why=why)
+        if kind != "Job":
+            why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
+            return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
+        if "workloads" in self._lookup.facts.unread:
+            return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
+        if rule := job_fails(self._lookup, departure.pod, pods, disrupted=not self._flags.disable_eviction):
+            why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
+            return replace(impact, verdict=Verdict.LOST, why=why, remedy=_LET_FINISH, stops=Verdict.LOST)
+        return None
+
+    def _outage(self, departure: Departure) -> bool:
+        """Return whether the pod's workload has no ready pod for a while."""
+        stranded = departure.unfit is not None and not self._autoscaled(departure.unfit)
+        awaits_node = departure.tries_move and departure.unfit is not None and not stranded
+        if not departure.alone or not departure.pod.ready or departure.moved_first or awaits_node:
+            return False
+        if departure.budget:
+            return departure.budget.needed == 0
+        is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
+        in_halves = self._flags.replacement_timeout_s > 0 and not is_deleted
+        return departure.together == 1 or stranded or not (in_halves and replicated(departure.pod))
+
+    def _placed(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+        pod = departure.pod
+        if departure.removal is Removal.ASKED:
+            return replace(
+                impact, verdict=Verdict.WAITS, why=f"the drain waits for its responders: {names(pod.responders)}"
+            )
+        if departure.moved_first:
+            return self._moved(impact, pod)
+        if application(pod).kind == "Job":
+            age = ago(self._lookup.facts.now - pod.created)
+            gap_s = start_s and start_s + _JOB_BACKOFF_S
+            return replace(impact, why=f"the Job restarts on another node after running for {age}", gap_s=gap_s)
+        if not pod.ready:
+            return replace(impact, why="no impact: it is already not Ready", gap_s=0.0)
+        impact = replace(impact, gap_s=start_s, rounds=departure.rounds)
+        if self._outage(departure):
+            how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
+            which = f"its only pod is {how}" if departure.together == 1 else f"all of its Ready pods are {how}"
+            return replace(
+                impact,
+                verdict=Verdict.DOWN,
+                why=f"{which}, so it is down {about(start_s)}{self._why_evicted(departure)}",
+            )
+        rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
+        return replace(
+            impact, why=f"one pod fewer {about(start_s)}{rounds}{self._why_evicted(departure)}", routine=True
+        )
+
+    def _unplaced(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
+        pod, node, lookup = departure.pod, departure.node, self._lookup
+        why, remedy = no_node(unfit)
+        is_last = departure.alone and not self._has_peers(pod)
+        others = "" if is_last or not pod.ready else "; its other pods keep serving"
+        down = replace(impact, verdict=Verdict.DOWN, others_serve=bool(others))
+        if any(lookup.disk_of(volume) == node for volume in lookup.volumes_of(pod)):
+            return replace(down, why=f"its volume is on {node}{others}")
+        if lookup.operator(pod) and not any(n != node and lookup.selects(pod, n) for n in lookup.nodes):
+            return replace(down, why=f"{lookup.operator(pod)} keeps it on {node}{others}")
+        if self._autoscaled(unfit):
+            waits = replace(
+                impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
+            )
+            evicted = replace(down, why=f"until the autoscaler adds a node, {why}{others}")
+            holds_back = departure.alone and pod.ready and not self._outage(departure)
+            return waits if departure.tries_move or holds_back else evicted
+        # A workload with one pod on each node, or in each zone, is designed to lose one for a while.
+        obstacles = {*unfit.reasons} - {*scheduler.CLOSED_NODES, scheduler.SELECTOR}
+        expected = self._only_worker == node or (others and obstacles and obstacles <= _ONE_EACH)
+        expected = expected or departure.removal is Removal.INTERRUPTED
+        if departure.replaced or (expected and node not in self._removed):
+            return replace(down, why=f"until {node} is back, {why}{others}", remedy=remedy)
+        if not pod.ready and node not in self._removed:
+            return replace(down, why=f"it is already not Ready, and {why}", remedy=remedy)
+        return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+
+    def _has_peers(self, pod: Pod) -> bool:
+        """Return whether a PDB groups the pod with Ready pods of the same operator on other nodes."""
+        # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: a Deployment for each OSD, and one PDB for all.
+        lookup, operator = self._lookup, self._lookup.operator(pod)
+        if not operator or self._flags.disable_eviction:
+            return False
+        budgets = [budget for budget in lookup.budgets_of(pod) if budget.needed > 0]
+        covered = (other for budget in budgets for other in lookup.selected(budget.selector, budget.namespace))
+        peers = (other for other in covered if application(other) != application(pod) and other.node != pod.node)
+        return any(peer.ready and lookup.operator(peer) == operator for peer in peers)
+
+    def _autoscaled(self, unfit: Unfit) -> bool:
+        """Return whether an autoscaler may add a node for the pod."""
+        return self._has_autoscaler and may_add_node(unfit)
+
+    @cached_property
+    def _only_worker(self) -> str:
+        """The only node for workloads, whose drain surprises nobody; "" if there are several."""
+        nodes = self._lookup.facts.nodes
+        workers = [n.name for n in nodes if not any("node-role.kubernetes.io/" in taint.key for taint in n.taints)]
+        return workers[0] if len(workers) == 1 else ""
+
+    # ---- webhooks ----------------------------------------------------------------------------------------------------
+
+    def _with_webhooks(self, impact: PodImpact, departure: Departure) -> PodImpact:
+        """Add what follows if the workload, which is down for a while, has to admit new pods."""
+        pod, lookup = departure.pod, self._lookup
+        webhooks = [each for each in lookup.webhooks.get(application(pod), ()) if each.required]
+        if not webhooks:
+            return impact
+        remedy = "run its pods on several nodes, and give it a PDB"
+        admitting = [w for w in webhooks if w.pods.holds(pod.labels)]
+        unsure = [w for w in admitting if _needs_labels(lookup, w.namespaces)]
+        own = [w for w in admitting if w not in unsure and w.namespaces.holds(lookup.namespace(pod.namespace))]
+        if certain := [webhook for webhook in own if not webhook.conditional]:
+            why = f"it is the only backend of webhook {certain[0].name}, which has to admit its new pod"
+            return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+        if (own or unsure) and not impact.stops:
+            why = f"it is the only backend of webhook {(own or unsure)[0].name}, which may have to admit its new pod"
+            return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
+        return replace(impact, why=f"{impact.why}; webhook {webhooks[0].name} rejects new pods during that time")
+
+    # ---- pods that cannot leave --------------------------------------------------------------------------------------
+
+    def _blocked(self, impact: PodImpact, departure: Departure) -> PodImpact:
+        pod, budget, unfit = departure.pod, departure.budget, departure.unfit
+        if budget and (opened := self._opened(replace(impact, verdict=Verdict.WAITS), pod, budget)):
+            return opened
+        if unfit is None:
+            assert budget is not None  # noqa: S101  nothing else keeps a pod
+            return self._closed(impact, departure, budget)
+        why, remedy = no_node(unfit)
+        if unknown := why_unpredictable(self._lookup, pod, unfit):
+            return replace(impact, verdict=Verdict.UNKNOWN, why=unknown)
+        if self._autoscaled(unfit):
+            return replace(
+                impact, verdict=Verdict.WAITS, why=f"the drain waits for the autoscaler to add a node; {why}"
+            )
+        why = f"{_named(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
+        return replace(impact, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+
+    def _opened(self, waits: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
+        """Return the impact on a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
+        named = _named(budget)
+        if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
+            why = f"{named} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
+            remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
+            return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+        if condition := opening_condition(self._lookup, pod, budget):
+            if budget.key not in self._on_demand:
+                self._on_demand[budget.key] = opens_on_demand(self._lookup, budget)
+            return replace(waits, why=f"{named} blocks until {condition}", routine=self._on_demand[budget.key])
+        if operator := operator_of(self._lookup, pod, budget):
+            why = f"{named} never allows the eviction, because {operator} has no other instance that could take over"
+            remedy = f"run a second instance, or {_interrupt_hint(pod)}"
+            return replace(waits, verdict=Verdict.NEVER, why=why, remedy=remedy, stops=Verdict.NEVER)
+        return None
+
+    def _closed(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
+        """Return the impact on a pod whose PDB has no pod to spare."""
+        pod = departure.pod
+        waits, never = (
+            replace(impact, verdict=Verdict.WAITS),
+            replace(impact, verdict=Verdict.NEVER, stops=Verdict.NEVER),
+        )
+        named, shut, covered = _named(budget), closed(budget), self._lookup.selected(budget.selector, budget.namespace)
+        workload = self._lookup.workload(pod)
+        missing = max(0, (workload.wanted or 0) - len(covered)) if workload and not workload.job else 0
+        # With the extra pod of a move, a PDB that needs all pods opens once they are ready.
+        surge_opens = departure.tries_move and 0 < budget.needed <= budget.expected and not budget.failed
+        if shut and shut.never and not missing and not surge_opens:
+            why = f"{named}: {shut.why}{self._why_evicted(departure)}"
+            is_only_pod = pod.controller is not None and len(covered) == 1
+            return replace(
+                never, why=why, remedy=f"{shut.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else shut.remedy
+            )
+        if unready := [other for other in covered if not other.ready]:
+            whom = names([f"{p.name} ({p.waiting_reason})" if p.waiting_reason else p.name for p in unready], 2)
+            remedy = "fix the unready pods" if pod.ready else f"fix the unready pods, or {ALLOW_UNHEALTHY}"
+            return replace(waits, why=f"{named} blocks until more pods are Ready; not Ready: {whom}", remedy=remedy)
+        if missing:
+            return replace(waits, why=f"{named} blocks until its {count(missing, 'missing pod')} can be created")
+        if budget.allowed > 0:
+            return replace(
+                never, why=f"{named} blocks the last evictions, because evicted pods are not replaced", remedy=_REPLACE
+            )
+        return replace(waits, why=f"{named} blocks until its status is up to date")
+
+
+def agree(simulations: Sequence[Mapping[ApplicationKey, list[PodImpact]]]) -> dict[ApplicationKey, list[PodImpact]]:
+    """Return for each workload the impacts of its worst simulation, or "unknown" if only some simulations go wrong."""
+
+    def trouble(impacts: Sequence[PodImpact]) -> tuple[bool, bool]:
+        return any(impact.stops for impact in impacts), any(impact.pending for impact in impacts)
+
+    unsure = {
+        identity
+        for identity in simulations[0]
+        if len({trouble(simulation[identity]) for simulation in simulations}) > 1
+    }
+    # If each simulation has some workload that goes wrong, one will: nobody knows which, but commands stop.
+    short = all(any(trouble(simulation[identity])[0] for identity in unsure) for simulation in simulations)
+    found = {}
+    for identity in simulations[0]:
+        tried = [simulation[identity] for simulation in simulations]
+        decisive = worst(map(worst, tried))
+        found[identity] = next(impacts for impacts in tried if decisive in impacts)
+        if identity in unsure and not all(trouble(impacts)[0] for impacts in tried):
+            stops = decisive.stops if short else None
+            why = _SHORT if stops else _DEPENDS if any(trouble(impacts)[1] for impacts in tried) else _MAY_MOVE_TWICE
+            found[identity] = [
+                replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=decisive.remedy, gap_s=None, stops=stops)
+                for impact in found[identity]
+            ]
+    return found

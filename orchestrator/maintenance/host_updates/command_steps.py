@@ -1,0 +1,286 @@
+"""The steps of `node run`: copy the user's files to a host, and run the user's command there once."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
+from orchestrator.cluster.user_commands import Variables, exports, with_variables
+from orchestrator.engine.actions import Converge, StepContext, Wait
+from orchestrator.engine.host import STATE, format_command
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
+from orchestrator.kube import versions
+from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
+from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.host_updates.host_command import LocalFile, has_version
+from orchestrator.maintenance.packages.files.checksums import digest
+from orchestrator.maintenance.packages.steps import job_status, run_job
+from orchestrator.maintenance.rolling.steps import CLEAR
+from orchestrator.shell import invocation, script
+from orchestrator.text import names, printable_line, without_passwords
+from orchestrator.transport.detached import Unit
+
+WORKING_DIRECTORY = define("working-directory", script(__file__, "working_directory.sh"), 120.0)
+SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh"), 30.0)
+RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
+#: Timeouts in seconds.
+SEND_S, _QUICK_S = 1800.0, 30.0
+#: How much of a failed command's output its error shows.
+_MAX_LINES, _MAX_CHARACTERS = 8, 200
+
+
+def _directory(step: Step[Any]) -> str:
+    return f"{STATE}/{step.params.plan}/files"
+
+
+def _create_directory(writer: ClusterWriter, step: Step[Any]) -> None:
+    private = ["install", "-d", "-m", "700", f"{STATE}/{step.params.plan}", _directory(step)]
+    run_command(writer, step.node, private, timeout_s=_QUICK_S)
+
+
+class SendCommand(Converge):
+    """Copy the files, and check that the host has the program, while all nodes are still in service."""
+
+    name = "command.send"
+    label = "copy files"
+
+    class Params(StepParams, frozen=True):
+        """The first word of the command, and its files."""
+
+        program: str
+        files: tuple[LocalFile, ...] = ()
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        missing: list[str] = []  # the names of the files that the host lacks
+        changed: list[str] = []  # the paths of those that are no longer as they were planned
+        has_program: bool = False
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), step.params.program))
+        present = parts.text("files").splitlines()
+        missing = [
+            file for file in step.params.files if f"{file.sha256}  {_directory(step)}/{file.name}" not in present
+        ]
+        is_sent = any(step.params.program == f"./{file.name}" for file in step.params.files)
+        return self.Facts(
+            missing=[file.name for file in missing],
+            changed=[file.path for file in missing if not _is_unchanged(file)],
+            has_program=is_sent or bool(parts.text("program")),
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.has_program:
+            return Blocked(
+                f"{step.node}: command not found: {step.params.program}",
+                "to copy a script from this machine, pass a relative path, such as ./script.sh\n"
+                "for pipes and other shell syntax, use --command 'TEXT'",
+            )
+        if facts.changed:
+            return Blocked(f"{names(facts.changed)} changed since the run started", "restore it, or start a new run")
+        return Needed(f"copy {names(facts.missing)}") if facts.missing else Done("the host has what the command needs")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        directory = _directory(step)
+        _create_directory(writer, step)
+        for file in (each for each in step.params.files if each.name in facts.missing):
+            run.guard()
+            host = writer.host(step.node)
+            host.send(Path(file.path), f"{directory}/{file.name}", mode=0o755, owner="root:root", timeout_s=SEND_S)
+
+
+def _is_unchanged(file: LocalFile) -> bool:
+    try:
+        return digest(Path(file.path)) == file.sha256
+    except OSError:
+        return False
+
+
+class RunPreparation(Converge):
+    """Run the command of `--prepare` while the node is in service. It is repeated only as `RunHostCommand` is."""
+
+    name = "command.prepare"
+    label = "prepare the host"
+
+    class Params(StepParams, frozen=True):
+        """The user's command."""
+
+        argv: tuple[str, ...]
+        run_timeout_s: float
+        variables: Variables = ()  # those of a playbook that the command uses
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        succeeded: bool = False
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(succeeded=job_status(reader, step).succeeded)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.succeeded:
+            return Done("exited with code 0")
+        return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        _run_once(writer, step, run, "the --prepare command")
+
+
+class RunHostCommand(Converge):
+    """Run the command, and follow it across lost connections and resumes.
+
+    It only runs again if it failed, that was reported, and the user then resumed the run.
+    """
+
+    name = "command.run"
+    label = "run the command"
+
+    class Params(StepParams, frozen=True):
+        """The user's command."""
+
+        CONFIRMED = True
+
+        argv: tuple[str, ...]
+        run_timeout_s: float
+        variables: Variables = ()  # those of a playbook that the command uses
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        state: str = "absent"  # as in `JobStatus`
+        succeeded: bool = False
+        going_down: bool = False  # the command has started or scheduled a reboot
+        away: str = ""  # why the host is unreachable
+        schedulable: bool = False  # only read while the command has not started
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            job = job_status(reader, step)
+            going_down = job.succeeded and "shutdown" in sections(reader.ask(step.node, SHUTDOWN))
+        except OtherMachine:
+            raise
+        except HostError as err:
+            return self.Facts(away=str(err))
+        schedulable = job.state == "absent" and not reader.node(step.node).unschedulable
+        return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down, schedulable=schedulable)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.away and step.id not in previous:
+            return Blocked(facts.away, str(suggest.orchestrator("hosts check", step.node)))
+        if facts.away or facts.going_down:
+            return Needed(facts.away or "the command succeeded, and the host is about to reboot")
+        if facts.succeeded:
+            return Done("exited with code 0")
+        if blocked := uncordoned_meanwhile(step, previous, schedulable=facts.schedulable):
+            return blocked
+        return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if facts.succeeded or facts.away:
+            return
+        if facts.state == "absent":
+            wait_for_quorum_without(writer, step, facts.state, run)
+        if step.node in step.params.control_planes:
+            run.emit("step.progress", api_down=True)
+        _run_once(writer, step, run, "the command")
+
+
+def _run_once(writer: ClusterWriter, step: Step[Any], run: StepContext, what: str) -> None:
+    """Start the step's command, or follow it if it is running. Errors call it `what`."""
+    run.guard()
+    command = step.params.argv
+    if step.params.variables:
+        file = f"{_directory(step)}/.orchestrator-variables"  # removed with the command's other files
+        _create_directory(writer, step)
+        content = exports(step.params.variables)
+        writer.host(step.node).write(file, content, mode=0o600, owner="root:root", timeout_s=_QUICK_S)
+        command = with_variables(command, file)
+    argv = invocation(RUN_USER_COMMAND, directory=_directory(step), node=step.node, run=run.run, command=command)
+    try:
+        done = run_job(writer, step, argv, run, timeout_s=step.params.run_timeout_s, once=True)
+    except (CommandTimedOut, CommandVanished) as err:
+        err.remedy = _unknown_result_hint(step.node, Unit(step.params.plan, step.id).directory)
+        raise
+    if done.rc:
+        output = (done.stderr.strip() or done.stdout.strip()).decode(errors="replace").splitlines()
+        quoted = (f"  | {printable_line(line)[:_MAX_CHARACTERS]}" for line in output[-_MAX_LINES:])
+        raise CommandFailed(
+            "\n".join([f"{step.node}: {what} exited with code {done.rc}", *quoted]),
+            remedy=f"fix the cause, then resume the run, which runs {what} on {step.node} again\n"
+            "to change the command or its files, undo the run and start a new one",
+            rc=done.rc,
+        )
+
+
+def _unknown_result_hint(node: str, directory: str) -> str:
+    return (
+        f"it is not run again automatically; read stdout and stderr in that directory on {node}\n"
+        f"if it did its work: cd {directory} && rm -f timed_out && echo 0 > rc\n"
+        f"to run it again: rm -r {directory}\n"
+        "then resume the run"
+    )
+
+
+class AwaitKubeletVersion(Wait):
+    """Wait until the node reports the version that the command installs."""
+
+    name = "kubelet.await"
+    label = "wait for the kubelet's version"
+
+    class Params(StepParams, frozen=True):
+        """The version, such as `v1.37.2+k3s1`."""
+
+        version: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        version: str = ""
+
+    def describe(self, step: Step[Any]) -> str:
+        return f"wait until the kubelet reports {step.params.version}"
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(version=reader.node(step.node).kubelet_version)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        wanted = versions.parse(step.params.version)
+        if wanted and has_version(facts.version, wanted):
+            return Done(f"the kubelet reports {facts.version}")
+        return Needed(f"{step.node} reports kubelet {facts.version}, not {step.params.version}")
+
+
+class RemoveCommandFiles(Converge):
+    """In an undo: refuse while the command is running, and remove its files, which may contain secrets."""
+
+    name = "command.remove"
+    label = "remove the command's files"
+
+    class Params(StepParams, frozen=True):
+        """The ID of the step that runs the command."""
+
+        step: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        running: bool = False
+        left: bool = False
+        away: str = ""  # why the host is unreachable
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            job = reader.job_status(step.node, JobId(step.params.plan, step.params.step))
+            parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), "true"))
+        except HostError as err:
+            return self.Facts(away=str(err))
+        return self.Facts(running=job.state == "running", left=job.state != "absent" or "files" in parts)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.running:
+            stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
+            return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")
+        if facts.away:
+            return Done(f"{STATE}/{step.params.plan} stays on the host: {facts.away}")
+        return Needed("files to remove") if facts.left else Done("no files are left")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        run_command(writer, step.node, invocation(CLEAR, directory=f"{STATE}/{step.params.plan}"), timeout_s=_QUICK_S)

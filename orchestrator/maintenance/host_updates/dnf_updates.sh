@@ -1,0 +1,44 @@
+# Simulate an upgrade with dnf. The arguments are those of `updates_of_apt`.
+. ./cluster/facts/temp_dir.sh
+. ./maintenance/host_updates/dnf_changes.sh
+updates_of_dnf() {
+  how=$1 excluded=$2 stays=$3; shift 3
+  link_cache "$dir/cache"
+  if ! ask_dnf makecache --refresh > "$dir/said" 2>&1; then heading failed; tail -n 3 "$dir/said" | without_credentials | body; return; fi
+  # Failing to update a named package is an error. Other packages are updated where possible.
+  # Source: Kubernetes' documentation, "Installing kubeadm": `exclude=` of its repository holds its packages.
+  case $how in
+    security) only='--nobest --security' ;;
+    all) only=--nobest ;;
+    names) only='--best --setopt=*.excludepkgs=' ;;
+  esac
+  if [ "$how" = security ] && ! grep -qs 'type="updateinfo"' "$dir"/cache/*/repodata/repomd.xml; then heading unmarked; fi
+  left=$(unnamed "$@"; (set -f; printf '%s\n' $excluded))
+  ask_dnf upgrade --assumeno $(leniently) $only --exclude="$(echo "$left" | paste -sd, -)" "$@" > "$dir/table" 2> "$dir/said"
+  heading simulated; cat "$dir/table" "$dir/said" | body
+  heading installed; rpm -qa --qf '%{NAME} %{EVR}\n' | sed 's/ 0:/ /' | body
+  heading security; ask_dnf -q updateinfo list --updates --security 2> /dev/null | body
+  heading newer
+  [ "$how" = names ] ||
+    in_copy unheld -q repoquery --upgrades ${only#--nobest} --qf '%{name}\n' 2> /dev/null | body
+  heading release; newer_release | body
+  heading free; disks "$(dnf_cache)" | body
+  heading restarts
+  rpm -qa --qf '@%{NAME}\n%{PREIN}\n%{POSTIN}\n%{PREUN}\n%{POSTUN}\n%{POSTTRANS}\n' |
+    awk -v restarts="$RESTARTS" '/^@/ { name = substr($0, 2) } $0 ~ restarts { print name }' | sort -u | body
+}
+# Amazon Linux only gets updates from the release that it is locked to.
+# Source: its User Guide, "Deterministic upgrades through versioned repositories".
+newer_release() {
+  newest=$(ask_dnf -q check-release-update --latest-only --version-only 2> /dev/null | tail -n 1)
+  now=$(cat /etc/dnf/vars/releasever 2> /dev/null || rpm -q --qf '%{VERSION}' system-release)
+  [ "$newest" = "$now" ] || echo "$newest"
+}
+# Source: dnf.conf(5): some distributions skip unreachable repositories, which would hide updates.
+# A repository's own setting overrides the global one.
+ask_dnf() { in_copy dnf "$@"; }
+in_copy() {
+  program=$1; shift
+  "$program" --setopt=skip_if_unavailable=0 --setopt='*.skip_if_unavailable=0' --setopt=cachedir="$dir/cache" \
+    --setopt=system_cachedir="$dir/cache" --setopt=logdir="$dir" "$@"
+}

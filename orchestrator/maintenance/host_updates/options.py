@@ -1,0 +1,46 @@
+"""The options of operating system updates and reboots."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.host_updates.facts import UpdateSelection
+from orchestrator.maintenance.host_updates.host_command import HostCommand
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.transport.local import shares_kernel
+
+#: How long every API server must respond without interruption before the next node is touched.
+LASTS_S = 5.0
+
+
+class RebootPolicy(StrEnum):
+    """The values of `--reboot`."""
+
+    IF_REQUIRED = "if-required"
+    ALWAYS = "always"
+    NEVER = "never"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostOptions:
+    """Which updates to install or which command to run, and when to reboot."""
+
+    selection: UpdateSelection | None = None  # None for a reboot without updates
+    policy: RebootPolicy = RebootPolicy.NEVER
+    command: HostCommand | None = None  # for `node run`
+    #: Whether a node runs on this machine.
+    here: Callable[[Node], bool] = shares_kernel
+
+
+@dataclass(frozen=True, slots=True)
+class SystemOptions(MaintenanceOptions):
+    """The options of `os-upgrade`, `reboot` and `node run`."""
+
+    lasts_s: float = LASTS_S
+    kind: str = "os-upgrade"  # or `reboot`, or `node-run`
+    reason: str = "operating system updates"  # recorded on the cordons
+    hosts: HostOptions = HostOptions()
+    files: tuple[str, ...] = ()  # where to find the binaries for new workers

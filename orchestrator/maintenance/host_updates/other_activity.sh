@@ -1,0 +1,3 @@
+. ./maintenance/host_updates/activity.sh
+set -u
+describe_activity

@@ -1,0 +1,231 @@
+"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import TYPE_CHECKING
+
+from orchestrator.engine.host import format_command
+from orchestrator.maintenance.api_address import output as api_address
+from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.host_updates.host_command import HostCommand
+from orchestrator.maintenance.host_updates.plan import in_order
+from orchestrator.maintenance.rolling import safeguards
+from orchestrator.output.bodies import build
+from orchestrator.output.run_result import HostUpdatesShape, UpdateShape
+from orchestrator.output.text import columns, count, wrapped
+from orchestrator.text import elapsed, names, size, without_passwords
+
+if TYPE_CHECKING:
+    from orchestrator.maintenance.host_updates.command import HostWork, PreparedMaintenance
+    from orchestrator.maintenance.host_updates.facts import HostUpdates
+    from orchestrator.maintenance.host_updates.options import SystemOptions
+    from orchestrator.maintenance.host_updates.plan import HostTask
+
+#: How long the API is usually down while a host that it depends on reboots.
+USUAL_DOWNTIME = "1-3 minutes"
+#: Limits that keep the confirmation on one screen: groups of nodes, and names in a list.
+_MAX_GROUPS, _MAX_NAMES = 6, 3
+
+
+def document(work: HostWork) -> list[HostUpdatesShape]:
+    """Return the hosts for the JSON document."""
+    return [
+        build(
+            HostUpdatesShape,
+            host,
+            node=target.name,
+            updates=[build(UpdateShape, u, old=u.old or None, size_bytes=u.size) for u in host.updates],
+            download_bytes=sum(update.size for update in host.updates),
+            drain=target.disturbed or target.name in work.replaced,
+            reboot=False if target.name in work.replaced else target.reboot,
+            replaced_by=work.replaced.get(target.name),
+        )
+        for target in work.targets
+        for host in [work.hosts[target.name]]
+    ]
+
+
+def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> str:
+    """Return the details: each host's packages, and the API downtime. Hosts with the same work share a table.
+
+    `last_durations_s` has the last duration of each step, by step and node.
+    """
+    groups: dict[tuple[object, ...], list[HostTask]] = {}
+    for target in work.targets:
+        if target.name in work.replaced:
+            continue
+        key = (replace(work.hosts[target.name], system=""), target.disturbed, target.reboot)
+        groups.setdefault(key, []).append(target)
+    lines = [line for targets in groups.values() for line in _host(work.hosts[targets[0].name], targets)]
+    lines += [f"{old}: replace with {new}" for old, new in work.replaced.items()]
+    return "\n".join([*lines, *_downtime(work, last_durations_s)])
+
+
+def release_warnings(work: HostWork) -> list[str]:
+    """Warn about hosts that miss updates because they are locked to an older OS release."""
+    locked: dict[str, list[str]] = {}
+    for name, host in work.hosts.items():
+        if host.release:
+            locked.setdefault(host.release, []).append(name)
+    return [f"{names(nodes)}: {_newer_release(release)}" for release, nodes in locked.items()]
+
+
+def confirmation(
+    prepared: PreparedMaintenance,
+    options: SystemOptions,
+    cluster: str,
+    last_durations_s: Mapping[tuple[str, str], float],
+    estimate: str,
+) -> str:
+    """Return the screen before the question: which nodes, in which order, the downtime, and what was accepted."""
+    work = prepared.work
+    todo = in_order(target for target in work.targets if not target.idle)
+    verb = {"reboot": "Reboot", "os-upgrade": "Update the OS on"}.get(options.kind, "Run a command on")
+    lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
+    alike = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
+    groups = [(what, [target.name for target in same]) for (_, what), same in alike]
+    for number, (what, nodes) in enumerate(groups[:_MAX_GROUPS], start=1):
+        lines.append(f"  {number}. {names(nodes, _MAX_NAMES)}: {what}")
+    if more := sum(len(nodes) for _, nodes in groups[_MAX_GROUPS:]):
+        lines.append(f"  ... and {count(more, 'more node')} (-v shows them)")
+    if idle := [target.name for target in work.targets if target.idle]:
+        lines.append(f"Nothing to do on {names(idle, _MAX_NAMES)}.")
+    lines += _pace(todo, options, prepared.strategy)
+    for label, text in safeguards.describe(prepared.plan).items():
+        lines += wrapped(f"{label}: {text}", 2)
+    if options.hosts.command:
+        lines += _command_lines(options.hosts.command)
+    lines += _downtime(work, last_durations_s) or _other_downtime(prepared)
+    if any(target.updates for target in todo):
+        lines.append("Package updates cannot be undone. To list them, add -v.")
+    accepted = _checks(prepared, Severity.ERROR)
+    if options.flags.despite:
+        accepted.append(AT_RISK)
+    if accepted:
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    if warnings := _checks(prepared, Severity.WARNING):
+        lines.append(f"Warnings: {names(warnings)} (see above)")
+    return "\n".join(lines)
+
+
+def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> str:
+    """Return the last lines of a finished run: a line for each node, then the total. `took_s` is None if unknown."""
+    todo = in_order(target for target in work.targets if not target.idle)
+    lines = []
+    for target in todo:
+        done = []
+        if target.name in work.replaced:
+            done.append(f"replaced by {work.replaced[target.name]}")
+        elif target.updates:
+            done.append(f"updated ({count(len(target.updates), 'package')})")
+        elif target.command:
+            done.append("ran the command")
+        if target.name in rebooted:
+            done.append("rebooted")
+        lines.append(f"node/{target.name} {', '.join(done) or 'unchanged'}")
+    verb = "Updated" if work.replaced or any(target.updates for target in todo) else "Rebooted"
+    verb = "Ran the command on" if any(target.command for target in todo) else verb
+    duration = "" if took_s is None else f" in {elapsed(took_s)}"
+    lines.append(f"{verb} {count(len(todo), 'node')}{duration}. The health checks passed.")
+    return "\n".join(lines)
+
+
+def _command_lines(command: HostCommand) -> list[str]:
+    lines = wrapped(f"Command, as root: {format_command([*map(without_passwords, command.argv)], 300)}", 2)
+    if command.prepare:
+        preparation = format_command([*map(without_passwords, command.prepare)])
+        lines += wrapped(f"On all hosts, before the first drain: {preparation}", 2)
+    if command.files:
+        lines += wrapped(f"Copied from this machine: {names([file.name for file in command.files])}", 2)
+    return [*lines, "What the command does cannot be undone."]
+
+
+def _other_downtime(prepared: PreparedMaintenance) -> list[str]:
+    """Say what clients of the API notice although another API server stays up."""
+    planes = prepared.plan.control_planes
+    if len(planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
+        return [f"The API may be down if the command restarts Kubernetes on {names(planes)}."]
+    stopping = [target for target in prepared.work.targets if target.command or target.reboot is not False]
+    reboots = any(target.control_plane and target.reboot is not False for target in stopping)
+    notes = api_address.describe(prepared.api_address, [target.name for target in stopping], reboots=reboots)
+    return [line for note in notes for line in wrapped(note, 2)] or ["No API downtime is expected."]
+
+
+def _checks(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
+    return list(dict.fromkeys(finding.check for finding in prepared.findings if finding.severity is severity))
+
+
+def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> list[str]:
+    """Say how many nodes are out of service at once."""
+    workers = sum(not target.control_plane for target in todo)
+    lines = []
+    if workers and strategy == "all-at-once":
+        lines.append("All workers are drained at once, ignoring PDBs: their workloads will be down.")
+    elif workers > 1 and options.max_unavailable > 1:
+        lines.append(f"Up to {options.max_unavailable} workers at a time, control plane nodes one at a time.")
+    elif len(todo) > 1:
+        lines.append("One node at a time.")
+    if options.soak_s and options.canary < len(todo):
+        first = count(options.canary, "canary node")
+        lines.append(f"After {first}, the cluster must stay healthy for {elapsed(options.soak_s)}.")
+    return lines
+
+
+def _downtime(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> list[str]:
+    lines = []
+    for name in work.outages:
+        last_s = last_durations_s.get(("system.reboot", name))
+        duration = f"about {elapsed(last_s)}" if last_s else USUAL_DOWNTIME
+        is_certain = any(target.name == name and target.reboot for target in work.targets)
+        when = "while" if is_certain else "if"
+        lines.append(f"API downtime: {duration} {when} {name} reboots ({work.outage_reason}).")
+    return lines
+
+
+def _host(host: HostUpdates, targets: list[HostTask]) -> list[str]:
+    what = _effect(host, targets[0])
+    if host.updates:
+        download = size(sum(update.size for update in host.updates))
+        what = f"{count(len(host.updates), 'package')}, {download} to download; {what}"
+    lines = [f"{names([t.name for t in targets])}: {what}"]
+    rows = [(u.name, u.old or "none", u.new, "security" if u.security else "") for u in host.updates]
+    if rows:
+        lines += [f"  {line}" for line in columns(("PACKAGE", "INSTALLED", "NEW", ""), rows, optional=("INSTALLED",))]
+    if host.kept:
+        lines.append(f"  kept back: {names(host.kept)}")
+    if host.release:
+        lines.append(f"  {_newer_release(host.release)}")
+    return lines
+
+
+def _newer_release(release: str) -> str:
+    return (
+        f"locked to an older OS release. To get newer packages, run there: `echo {release} > /etc/dnf/vars/releasever`"
+    )
+
+
+def _summary(work: HostWork, target: HostTask) -> str:
+    """Describe the work on one node in a few words."""
+    if target.name in work.replaced:
+        return "replace with a new machine"
+    effect = _effect(work.hosts[target.name], target, causes=1)
+    return f"{count(len(target.updates), 'package')}; {effect}" if target.updates else effect
+
+
+def _effect(host: HostUpdates, target: HostTask, causes: int = _MAX_NAMES) -> str:
+    """Say whether the node is drained and rebooted, with up to `causes` packages that require it."""
+    if target.idle:
+        return "nothing to do"
+    if target.command:
+        return "drain, run" + {True: ", reboot", None: ", reboot if required", False: ""}[target.reboot]
+    if target.reboot:
+        why = f" (for {names(host.reboots, causes)})" if host.reboots else " (already pending)" if host.reboot else ""
+        return f"drain, reboot{why}"
+    if host.restarts:
+        reboot = "no reboot" if target.reboot is False else "reboot if required"
+        return f"drain (for {names(host.restarts, causes)}), {reboot}"
+    return "no drain, no reboot" if target.reboot is False else "drain and reboot only if required"

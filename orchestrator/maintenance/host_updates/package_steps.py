@@ -1,0 +1,210 @@
+"""The steps that download and install operating system updates."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.host import Completed
+from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepParams, recorded
+from orchestrator.errors import CommandFailed
+from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.host_updates.facts import (
+    INSTALLED,
+    UPDATES,
+    HostUpdates,
+    UpdateFacts,
+    UpdateSelection,
+    ask_for,
+    explain,
+    needs_reboot,
+    no_longer_offered,
+    parse_installed_updates,
+    parse_updates,
+)
+from orchestrator.maintenance.packages.steps import job_status, run_installation, run_job
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.shell import invocation, script
+from orchestrator.text import names
+
+FETCH = script(__file__, "fetch_updates.sh")
+INSTALL = script(__file__, "install_updates.sh")
+#: Like `INSTALL`, but downloads the packages first.
+FETCH_AND_INSTALL = script(__file__, "fetch_and_install.sh")
+#: How many packages a message lists.
+_NAMED = 5
+STILL_INSTALLING = "an earlier installation is still running"
+
+
+def read_updates(reader: ClusterReader, node: str, selection: UpdateSelection) -> HostUpdates:
+    """Ask a node's host what it would install. Raise an error if it cannot install that."""
+    return parse_updates(node, reader.ask(node, UPDATES, *ask_for(selection)))
+
+
+class UpdatesParams(StepParams, frozen=True):
+    """Packages and their target versions."""
+
+    updates: tuple[str, ...]  # such as `curl=7.88.1-10+deb12u5`
+
+
+class FetchUpdates(Converge):
+    """Download packages while the node is in service."""
+
+    name = "system.fetch"
+    label = "download updates"
+
+    class Params(UpdatesParams, frozen=True):
+        """The packages to download."""
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
+        return _state(reader, step)
+
+    def decide(self, facts: UpdateFacts, step: Step[Params], previous: Previous) -> Decision:
+        if not facts.missing:
+            return Done("already installed")
+        return Done("downloaded") if facts.fetched else Needed(f"to download: {names(facts.missing, _NAMED)}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
+        if _waited_for_earlier(writer, step, facts, run, "an earlier download is still running"):
+            facts = self.probe(writer, step)
+            if isinstance(self.decide(facts, step, {}), Done):
+                return
+        run.guard()
+        done = run_job(writer, step, invocation(FETCH, updates=_missing(step, facts)), run)
+        _check(step, done, f"check that {step.node} can reach its package repositories and has free disk space")
+
+
+class InstallUpdates(Converge):
+    """Install packages, keeping holds and modified configuration files."""
+
+    name = "system.install"
+    label = "install updates"
+
+    class Params(UpdatesParams, frozen=True):
+        """The packages to install. `control_planes` is set if they restart the runtime, the kubelet or the network."""
+
+    def __init__(self, tools: Tools | None = None, shell: str = INSTALL) -> None:
+        super().__init__(tools)
+        self._shell = shell
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
+        return _state(reader, step)
+
+    def decide(self, facts: UpdateFacts, step: Step[Params], previous: Previous) -> Decision:
+        """Done when the packages have these versions or newer ones, and are held and marked as before."""
+        if facts.trace == "running":
+            return Needed(STILL_INSTALLING)
+        if facts.missing:
+            return Needed(f"to install: {names(facts.missing, _NAMED)}")
+        before = recorded(previous, step.id, UpdateFacts) or facts
+        if lost := sorted(set(before.held) - set(facts.held)):
+            return Needed(f"no longer held: {names(lost, _NAMED)}")
+        if lost := sorted(set(before.auto) - set(facts.auto)):
+            return Needed(f"no longer marked as automatically installed: {names(lost, _NAMED)}")
+        if not facts.services or needs_reboot(update.partition("=")[0] for update in step.params.updates):
+            return Done("installed")
+        return Done(f"installed; these services use old files until they restart: {names(facts.services, _NAMED)}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
+        """Install only what is missing, so that no package is downgraded."""
+        before = run.first_facts(facts)
+        if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
+            facts = self.probe(writer, step)
+            if isinstance(self.decide(facts, step, {step.id: msgspec.to_builtins(before)}), Done):
+                return
+        in_use = needs_reboot(facts.missing)
+        argv = invocation(
+            self._shell,
+            held=" ".join(before.held),
+            auto=" ".join(before.auto),
+            in_use=" ".join(in_use),
+            updates=_missing(step, facts),
+        )
+        wait_for_quorum_without(writer, step, facts.trace, run)
+        run.guard()
+        done = run_installation(writer, step, argv, facts.trace, run)
+        _check(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
+
+
+class UpdateMachine(Converge):
+    """Install a machine's pending updates before it joins the cluster."""
+
+    name = "system.update"
+    label = "update the new machine"
+
+    class Params(StepParams, frozen=True, kw_only=True):
+        """Which updates a new machine gets. There are no versions, because it may not exist at planning time."""
+
+        packages: tuple[str, ...]  # as in `UpdateSelection`
+        exclude: tuple[str, ...] = ()
+
+    class Facts(UpdateFacts, frozen=True, kw_only=True):
+        updates: list[str] = []  # `NAME=VERSION` of what is left to install
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._install = InstallUpdates(tools, FETCH_AND_INSTALL)
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        found = read_updates(reader, step.node, UpdateSelection(step.params.packages, step.params.exclude))
+        updates = [f"{update.name}={update.new}" for update in found.updates]
+        if not updates:
+            return self.Facts(trace=job_status(reader, step).state)
+        return self.Facts(**msgspec.structs.asdict(_state(reader, _installation(step, updates))), updates=updates)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        if facts.trace == "running":
+            return Needed(STILL_INSTALLING)
+        return Needed(f"to install: {names(facts.updates, _NAMED)}") if facts.updates else Done("up to date")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
+            facts = self.probe(writer, step)
+        if facts.updates:
+            install = _installation(step, facts.updates)
+            self._install.apply(writer, install, self._install.probe(writer, install), run)
+
+
+def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdates.Params]:
+    return replace(step, params=InstallUpdates.Params(plan=step.params.plan, updates=tuple(updates)))
+
+
+def _state(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
+    facts = parse_installed_updates(reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates)
+    job = job_status(reader, step)
+    return msgspec.structs.replace(facts, trace=job.state, fetched=job.succeeded)
+
+
+def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: UpdateFacts, run: StepContext, why: str) -> bool:
+    """Wait for the step's command if it outlived its run. Return whether it did.
+
+    The command cannot be reattached: its arguments are the packages that were missing then, and fewer may be now.
+    """
+    if facts.trace != "running":
+        return False
+    poll_until_clear(
+        run, lambda: why if job_status(writer, step).state == "running" else "", step.timeout_s or math.inf
+    )
+    return True
+
+
+def _missing(step: Step[Any], facts: UpdateFacts) -> list[str]:
+    return [update for update in step.params.updates if update.partition("=")[0] in facts.missing]
+
+
+def _check(step: Step[Any], done: Completed, remedy: str) -> None:
+    """Raise an error if the command failed, or if a repository has replaced a version since the run was planned."""
+    output = (done.stdout + b"\n" + done.stderr).decode(errors="replace")
+    if gone := no_longer_offered(output):
+        raise CommandFailed(
+            f"{step.node}: the repository no longer offers {names(gone, _NAMED)}",
+            remedy="undo this run, then start a new one to get the current versions",
+        )
+    if done.rc:
+        raise CommandFailed(f"{step.node}: {explain(output)}", remedy=remedy, rc=done.rc)

@@ -1,0 +1,187 @@
+"""The steps that check whether a node needs a reboot, and reboot it."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts, run_command
+from orchestrator.cluster.facts.queries import REBOOT
+from orchestrator.cluster.facts.reboot import parse_reboot
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+    recorded,
+)
+from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
+from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
+from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.health.leases import LeaseAge, node_problem
+from orchestrator.maintenance.health.steps import MAX_PROBLEMS
+from orchestrator.maintenance.host_updates.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
+from orchestrator.maintenance.poll import poll_until_clear
+from orchestrator.shell import command_line, script
+
+#: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
+#: kube-proxy is active once it has written its rules: until then, the node cannot reach any Service.
+#: Source: kube-proxy serves metrics on port 10249 of the host, and sets the checked one after it has written all rules.
+BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
+#: On a control plane node, the leaders release their leases first.
+#: Source: kube-scheduler does so on exit (`ReleaseOnCancel`). kube-controller-manager does not, unless the feature
+#: ControllerManagerReleaseLeaderElectionLockOnExit is on: 1.36 to 1.38 have it off. Its identity is the host's name,
+#: `_`, and a UUID. client-go's leader election takes a lease without a holder at once.
+_SCRIPT = script(__file__, "reboot.sh")
+#: Starts after a delay, so that the SSH command can return cleanly. The argument `-i` ignores inhibitors.
+#: Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
+_DELAYED = command_line('sleep 0.5; exec "$@"', command_line(_SCRIPT))
+REBOOT_COMMAND = ("systemd-run", "--collect", *(word.replace("$", "$$") for word in _DELAYED))
+
+
+class CheckReboot(RunOnce):
+    """Record whether the host needs a reboot now. Later steps of the node may depend on it (`only_if`)."""
+
+    name = "system.check"
+    label = "check if a reboot is needed"
+
+    class Params(StepParams, frozen=True):
+        """The check needs no parameters besides the node."""
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        needed: bool  # later steps with `only_if` or `unless` depend on this
+        packages: list[str]  # the packages that need the reboot
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        """Query the host. An unknown result counts as no reboot needed."""
+        answer = parse_reboot(reader.ask(step.node, REBOOT))
+        return self.Facts(needed=answer.required is True, packages=list(answer.packages))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed("check whether the host needs a reboot")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Change nothing: the journal has the facts of the probe."""
+
+    def result(self, facts: Facts, step: Step[Any]) -> str:
+        return "a reboot is needed" if facts.needed else "no reboot is needed"
+
+
+class Reboot(Converge):
+    """Reboot a host, and wait until the node is Ready again."""
+
+    name = "system.reboot"
+    label = "reboot"
+
+    class Params(StepParams, frozen=True):
+        """How to reboot a host."""
+
+        bare: bool = False  # the host has not joined the cluster yet
+        accept: tuple[str, ...] = ()  # accepted findings about other activity on the host
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        boot: str = ""  # the boot ID
+        units: dict[str, str] = {}  # unit -> its state
+        away: str = ""  # why the host is unreachable
+        problem: str = ""  # why the node is not Ready since this boot
+        pods: dict[str, list[str]] = {}  # pod -> the IDs of its containers
+        schedulable: bool = False
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._leases = LeaseAge(self.clock)
+        self._seen: dict[str, float] = {}  # node -> when its host last responded
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        """Read the boot ID, the running units and the node's status. `away` is why the host is unreachable."""
+        try:
+            parts = sections(reader.ask(step.node, BOOT))
+        except OtherMachine:
+            raise
+        except HostError as err:
+            last = self._seen.get(step.node)
+            away = f"is unreachable: {err}"
+            if last:
+                away = f"has been unreachable since {datetime.fromtimestamp(last, UTC):%H:%M:%S} UTC: {err}"
+            return self.Facts(boot="", units={}, away=away, problem="", pods={})
+        self._seen[step.node] = self.clock.wall()
+        units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
+        boot = parts.text("boot")
+        facts = self.Facts(boot=boot, units=units)
+        return facts if step.params.bare else self._with_api_facts(reader, step, facts)
+
+    def _with_api_facts(self, reader: ClusterReader, step: Step[Any], facts: Facts) -> Facts:
+        """Add why the API server does not see the node Ready in this boot, its running containers, and its cordon."""
+        try:
+            pods = {pod.key: list(pod.containers) for pod in reader.pods_on(step.node).pods if pod.containers}
+            node = reader.node(step.node)
+            has_reported = node.boot_id == facts.boot
+            silent = "its kubelet has not reported since the boot"
+            problem = node_problem(self._leases, reader, step.node) if has_reported else silent
+        except OrchestratorError as err:
+            if not err.retryable:
+                raise
+            return msgspec.structs.replace(facts, problem=f"the API server is unreachable: {err}")
+        return msgspec.structs.replace(facts, problem=problem, pods=pods, schedulable=not node.unschedulable)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Done when the host has a new boot ID, and everything that ran before is running again."""
+        before = recorded(previous, step.id, self.Facts)
+        is_ahead = before is None or facts.boot == before.boot
+        if is_ahead and (blocked := uncordoned_meanwhile(step, previous, schedulable=facts.schedulable)):
+            return blocked
+        if facts.away:
+            away = f"{step.node} {facts.away}"
+            return Needed(away) if before else Blocked(away, str(suggest.orchestrator("hosts check", step.node)))
+        if before is None:
+            return Needed("reboot the host")
+        if facts.boot == before.boot:
+            return Needed("the host has not shut down yet")
+        down = [f"{unit} is {facts.units.get(unit, 'inactive')}" for unit, state in before.units.items()
+                if state == "active" and facts.units.get(unit) != "active"]  # fmt: skip
+        # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
+        old = [pod for pod, containers in facts.pods.items() if {*containers} & {*before.pods.get(pod, ())}]
+        waiting = [f"these pods have not restarted yet: {', '.join(old[:MAX_PROBLEMS])}"] if old else []
+        problems = [*down, *filter(None, [facts.problem]), *waiting]
+        if problems:
+            return Needed(f"{step.node} booted, but {'; '.join(problems)}")
+        return Done("booted" if step.params.bare else "booted and Ready")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Reboot, unless an earlier attempt did, and wait for the node."""
+        if step.node in step.params.control_planes:
+            run.emit("step.progress", api_down=True)
+        if facts.boot == run.first_facts(facts).boot:
+            self._reboot(writer, step, run)
+
+        def waits_for() -> str:
+            drop_cached_facts(writer, step.node)
+            decision = self.decide(self.probe(writer, step), step, {step.id: run.before})
+            return "" if isinstance(decision, Done) else decision.why
+
+        poll_until_clear(run, waits_for, step.timeout_s or math.inf)
+
+    def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
+        def busy() -> str:
+            found = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
+            return next((f.text for f in found if f.check in TRANSIENT and f.check not in step.params.accept), "")
+
+        if why := poll_until_clear(run, busy, BUSY_WAIT_S):
+            raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
+        wait_for_quorum_without(writer, step, "", run)
+        run.guard()
+        command = (*REBOOT_COMMAND, "-i") if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
+        with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
+            run_command(writer, step.node, command, timeout_s=30.0, repeatable=False)

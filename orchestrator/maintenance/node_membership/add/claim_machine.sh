@@ -1,0 +1,21 @@
+# Check that the host is unused, and mark it.
+# Parameters: plan
+. ./maintenance/node_membership/add/machine.sh
+. ./maintenance/host_updates/os_family.sh
+. ./maintenance/components/occupied.sh
+set -eu; umask 022
+use_addition "$1"; shift
+family=$(os_family)
+if [ ! -e "$added/own" ]; then
+  found=$(occupied "$data" $more_ports | tr '\n' ' ')
+  [ -z "$found" ] || { echo "the host is in use: found $found" >&2; exit 6; }
+  mkdir -p -- "$state"; chmod 700 "$state"; rm -rf -- "$added"; mkdir -p -m 700 -- "$state/$plan" "$added"
+  : > "$added/files"; : > "$added/packages"; : > "$added/settings"
+  # What was there before stays after an undo, such as preloaded images.
+  ls -d /etc/cni/net.d/* /etc/kubernetes /var/lib/kubelet /var/lib/containerd > "$added/there" 2> /dev/null || true
+  [ "$family" != apt ] || apt-mark showhold > "$added/held"
+  sync_notes; : > "$added/own"; sync_notes
+fi
+# A directory in memory, for what must not stay on a disk.
+mkdir -p -m 700 -- "$secrets"
+mkdir -p -- "$secrets/pods" "$secrets/patches"

@@ -1,0 +1,379 @@
+"""Prepare `node add`: check the cluster and the hosts, refuse what cannot work, and build the plan."""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from urllib.parse import urlsplit
+
+import yaml
+
+from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.host import parse_clock
+from orchestrator.cluster.facts.limits import CLOCK_ERROR_S
+from orchestrator.cluster.facts.packages import KUBERNETES, parse_available, pattern
+from orchestrator.cluster.facts.queries import CLOCK
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.engine import runs
+from orchestrator.engine.parallel import run_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import BadUsage, FactUnreadable, Refused
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.api_address.facts import KUBE_VIP, ApiAddress
+from orchestrator.maintenance.api_address.survey import find_address
+from orchestrator.maintenance.components.static_pods import find_misplaced_data
+from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.node_membership.add import plan as planner
+from orchestrator.maintenance.node_membership.add.facts import (
+    CLUSTER,
+    ENDPOINT,
+    ClusterToJoin,
+    HostState,
+    RoleNeeds,
+    dual_stack_addresses,
+    machine_problem,
+    parse_cluster,
+    parse_endpoint,
+)
+from orchestrator.maintenance.node_membership.add.inheritance import (
+    Inheritance,
+    etcd_directory_problem,
+    read_etcd_directory,
+    read_inheritance,
+)
+from orchestrator.maintenance.node_membership.add.joinable import find_source_node
+from orchestrator.maintenance.node_membership.add.manual_edits import ManualEdits, list_edits, read_manual_edits
+from orchestrator.maintenance.node_membership.add.steps import read_kubelet_flags, read_machine
+from orchestrator.maintenance.node_membership.distribution import refuse_rancher
+from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
+from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
+from orchestrator.maintenance.packages.sources import DNF, FILES, SOURCES
+from orchestrator.maintenance.packages.staging_steps import StageFiles
+from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.output.text import count, wrapped
+from orchestrator.text import elapsed
+from orchestrator.transport.locate import node_at_destination, parse_destination
+
+#: Source: Kubernetes, "Labels and Selectors", syntax; "Taints and Tolerations", effects.
+_KEY = r"(?:[a-z0-9](?:[-a-z0-9.]{0,251}[a-z0-9])?/)?[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?"
+_VALUE = r"(?:[A-Za-z0-9](?:[-\w.]{0,61}[A-Za-z0-9])?)?"
+_LABEL = re.compile(f"{_KEY}={_VALUE}", re.ASCII)
+_TAINT = re.compile(f"{_KEY}(?:={_VALUE})?:(?:NoSchedule|PreferNoSchedule|NoExecute)", re.ASCII)
+
+#: A single check. `all` would also hide unexpected failures.
+_PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9-]*")
+INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
+
+
+@dataclass(frozen=True, slots=True)
+class AddOptions:
+    """The command line."""
+
+    hosts: tuple[str, ...]  # written as for ssh
+    role: str
+    labels: tuple[str, ...] = ()
+    taints: tuple[str, ...] = ()
+    accept: tuple[str, ...] = ()  # the values of --accept: kubeadm's preflight checks that may fail
+    files: tuple[str, ...] = ()  # locations of binaries to install instead of packages
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedAddition:
+    """The plan, its summary, and warnings."""
+
+    plan: Plan
+    text: str
+    warnings: tuple[str, ...]
+
+
+def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) -> PreparedAddition:
+    """Run all safety checks, and build the plan."""
+    _check(options)
+    reader, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
+    nodes = reader.nodes()
+    planes = [node for node in nodes if node.control_plane and node.ready]
+    source = find_source_node(reader, nodes)
+    say(f"Checking {count(len(planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
+    version = read_version(reader, [node.name for node in planes])
+    cluster = _cluster(reader, source.name, options.role)
+    edited: tuple[str, ...] = ()
+    edits = None
+    if options.role == planner.CONTROL_PLANE:
+        hosts = {node.name: host_facts(reader, node.name) for node in planes}
+        misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
+        notes = (f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items())
+        edits = read_manual_edits(reader, source.name, version)
+        edited = (*notes, *edits.warnings)
+    files = ReleaseFiles(options.files, say)
+    machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
+    machines = [with_files(machine, files, version) for machine in machines]
+    names = tuple(node.name for node in planes)
+    request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
+    summary, warnings = _summary(machines, request), (*edited, *of_hosts)
+    if edits:
+        sites = [read_inheritance(reader, names, machine.host, machine.address) for machine in machines]
+        lacking = dict.fromkeys(pair for site in sites for pair in site.lacking.items())
+        address = find_address(reader, names, f"https://{cluster.endpoint}")
+        summary += _describe_inheritance(sites[0], edits)
+        warnings += tuple(f"the static pod {file} is not copied, because {why}" for file, why in lacking)
+        warnings += _warnings(nodes, machines, cluster, address)
+    return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
+
+
+def _describe_inheritance(site: Inheritance, edits: ManualEdits) -> str:
+    lists = {
+        "Manual edits": list_edits(edits.kept),
+        "Static pods": ", ".join(site.pods),
+        "Files": ", ".join(site.files),
+    }
+    lines = (f"{label} from {edits.node}: {listed}" for label, listed in lists.items() if listed)
+    return "".join(f"{part}\n" for line in lines for part in wrapped(line, 2))
+
+
+def _summary(machines: Sequence[planner.NewMachine], request: planner.AddRequest) -> str:
+    """Return the text above the confirmation, without the cluster's name."""
+    lines = [f"add {count(len(machines), 'node')} with Kubernetes {request.version}"]
+    for machine in machines:
+        role = "worker" if machine.role == planner.WORKER else "control plane node"
+        lines.append(f"  {machine.host} joins as {role} {machine.name}")
+    if accepted := planner.kubeadm_checks(request.accept):
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    return "\n".join(lines) + "\n"
+
+
+def read_workers(
+    app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], version: str
+) -> list[planner.NewMachine]:
+    """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
+    _check(options)
+    cluster = _cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
+    machines, _ = _machines(app, options, plan, nodes, cluster, _parsed(version))
+    return machines
+
+
+def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -> planner.NewMachine:
+    """Return the machine with its verified binaries and images, if --files was given."""
+    if not files.shown:
+        return machine
+    wanted, plane = _parsed(version), machine.role == planner.CONTROL_PLANE
+    programs = tuple(files.program(name, wanted, machine.architecture) for name in KUBERNETES)
+    images = files.images_of_node(wanted, machine.architecture, control_plane=plane)
+    return replace(machine, files=StageFiles.Params(programs=programs, images=images))
+
+
+def _check(options: AddOptions) -> None:
+    roles = f"pass --role {' or --role '.join(planner.ROLES)}"
+    if not options.hosts:
+        raise BadUsage("no host was given", remedy="pass one or more hosts, written as for ssh")
+    if options.role not in planner.ROLES:
+        raise BadUsage(f'invalid --role "{options.role}"' if options.role else "--role is missing", remedy=roles)
+    for host in options.hosts:
+        if host.startswith("-") or not parse_destination(host):
+            raise BadUsage(f'invalid host "{host}"', remedy="write it as for ssh: [user@]host[:port]")
+    for flag, values, form, example in (
+        ("--label", options.labels, _LABEL, "disk=ssd"),
+        ("--taint", options.taints, _TAINT, "gpu=yes:NoSchedule"),
+    ):
+        _check_form(flag, values, form, example)
+    check_accepted(options.accept)
+
+
+def check_accepted(names: Sequence[str]) -> None:
+    """Refuse values of --accept that cannot be the name of a kubeadm check. The drain's own names are allowed."""
+    _check_form("--accept", planner.kubeadm_checks(names), _PREFLIGHT_CHECK, "SystemVerification")
+
+
+def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example: str) -> None:
+    for value in values:
+        if not form.fullmatch(value):
+            raise BadUsage(f'invalid {flag} "{value}"', remedy=f"for example {flag} {example}")
+
+
+def read_version(reader: ClusterReader, planes: Sequence[str]) -> str:
+    """Return the version of all API servers."""
+    nodes = reader.nodes()
+    refuse_rancher(nodes)
+    refuse_unfinished(reader, "node add", planes, nodes)
+    hosts = run_all(planes, lambda name: host_facts(reader, name))
+    versions = {name: host.server for name, host in hosts.items()}
+    known = {str(version) for version in versions.values()}
+    if len(known) > 1 or None in versions.values():
+        each = ", ".join(f"{name} {version or 'unknown'}" for name, version in versions.items())
+        raise Refused(f"the API servers run different versions: {each}", remedy="finish the upgrade first")
+    return known.pop()
+
+
+def _parsed(version: str) -> Version:
+    if found := parse(version):
+        return found
+    raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=suggest.orchestrator("status"))
+
+
+def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
+    cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, "000000", plane))
+    if not cluster.endpoint:
+        raise Refused(
+            "new nodes cannot discover the cluster: the ConfigMap kube-public/cluster-info is missing",
+            remedy=f"on {plane}: kubeadm init phase bootstrap-token",
+        )
+    # Source: kubeadm 1.36, `checkIfReadyForAdditionalControlPlane`.
+    if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
+        raise Refused(
+            "a second control plane node needs a shared address, but kubeadm-config has no controlPlaneEndpoint",
+            remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
+        )
+    return cluster
+
+
+def _configuration(reader: ClusterReader) -> dict[str, object]:
+    found = yaml.safe_load(reader.kubeadm_configuration())
+    return found if isinstance(found, dict) else {}
+
+
+def _machines(
+    app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], cluster: ClusterToJoin, version: Version
+) -> tuple[list[planner.NewMachine], tuple[str, ...]]:
+    """Check the hosts. Return them, and warnings about them."""
+    reader, hosts = app.reader, tuple(dict.fromkeys(options.hosts))
+    names_taken = [node.name for node in nodes]
+    if known := [host for host in hosts if host in names_taken]:
+        raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
+    app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
+    states = run_all(hosts, lambda host: read_machine(reader, host, plan))
+    reached = run_all(hosts, lambda host: _reach(reader, host, cluster.endpoint))
+    plane = next(node.name for node in nodes if node.control_plane and node.ready)
+    clocks = run_all((plane, *hosts), lambda host: _read_clock(app, host))
+    needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files))
+    problems: dict[str, str] = {}
+    names: dict[str, str] = {}
+    for host, state in states.items():
+        found = machine_problem(state, names_taken, cluster, needs)
+        if not found and state.name in names:
+            found = f"it has the same hostname as {names[state.name]}: {state.name}", "give each host a unique name"
+        if not found and not reached[host][0]:
+            found = f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
+        if not found:
+            found = _role_problem(reader, host, cluster, needs)
+        late_s = clocks[plane] - clocks[host]
+        if not found and abs(late_s) > CLOCK_ERROR_S:
+            how = "behind" if late_s > 0 else "ahead of"
+            found = f"its clock is {elapsed(abs(late_s))} {how} {plane}'s", "on that host: timedatectl set-ntp true"
+        if found:
+            problems[f"{host}: {found[0]}"] = found[1]
+        names.setdefault(state.name, host)
+    if problems:
+        raise Refused("\n".join(problems), remedy="\n".join(dict.fromkeys(problems.values())))
+    machines = [
+        planner.NewMachine(state.name, reached[host][1], options.role, host, state.architecture)
+        for host, state in states.items()
+    ]
+    app.machines.add_nodes([node_at_destination(m.name, m.host, m.address) for m in machines])
+    warnings = () if options.files else _source_of_packages(reader, plane, version, states, app.clock.wall())
+    if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
+        warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}, because {plane} does not enforce it",)
+    return machines, (*warnings, *_single_stack_warnings(reader, hosts, plane, cluster))
+
+
+def _reach(reader: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
+    """Return whether a host can connect to `HOST[:PORT]`, and its own address on that route."""
+    place = urlsplit(f"//{endpoint}")
+    return parse_endpoint(reader.ask(host, ENDPOINT, place.hostname or "", str(place.port or 443)))
+
+
+def _role_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: RoleNeeds) -> tuple[str, str] | None:
+    if needs.plane:
+        return etcd_directory_problem(*read_etcd_directory(reader, host))
+    return _local_proxy_problem(reader, host, cluster)
+
+
+def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin) -> tuple[str, str] | None:
+    """Return the problem and its remedy if kube-proxy needs a load balancer on each worker, and the host has none."""
+    # Source: Kubespray, `kubeadm/tasks/main.yml`: kube-proxy connects to the static pod `nginx-proxy` of its node.
+    if not cluster.local_proxy or _reach(reader, host, cluster.local_proxy)[0]:
+        return None
+    return (
+        f"kube-proxy connects to the API server at {cluster.local_proxy}, and nothing listens there",
+        "first start the local load balancer that the other workers have, or add the node with the cluster's installer",
+    )
+
+
+def _single_stack_warnings(
+    reader: ClusterReader, hosts: Sequence[str], plane: str, cluster: ClusterToJoin
+) -> tuple[str, ...]:
+    """Warn about hosts that would get only one IP family in a dual-stack cluster."""
+    addresses = dual_stack_addresses(reader.node(plane))
+    if not addresses:
+        return ()
+    flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, plane, cluster))
+    return tuple(
+        f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
+        for host, own in flags.items()
+        if "cloud-provider" not in own and "," not in own.get("node-ip", "")
+    )
+
+
+def _read_clock(app: Connection, host: str) -> float:
+    before = app.clock.wall()
+    return parse_clock(host, app.reader.ask(host, CLOCK), (before, app.clock.wall()))
+
+
+def _source_of_packages(
+    reader: ClusterReader, plane: str, version: Version, states: Mapping[str, HostState], now: float
+) -> tuple[str, ...]:
+    """Warn if the key of the package repository that new hosts copy from a control plane node expires soon.
+
+    Refuse if they cannot install this version from that repository.
+    """
+    line = minor(version)
+
+    def has_own(name: str) -> bool:
+        if states[name].family == DNF.name:  # a new machine has no lists yet
+            return version in parse_available(reader.ask(name, DNF.offers, line)).versions
+        return bool(fnmatch.filter(states[name].kubeadm, pattern(version)))
+
+    borrowing = [name for name, own in run_all(list(states), has_own).items() if not own]
+    if not borrowing:
+        return ()
+    host = host_facts(reader, plane)
+    if others := [name for name in borrowing if states[name].family != host.source]:
+        has = "was installed without packages" if host.source == FILES.name else f"uses {host.source}"
+        raise Refused(
+            f"no repository on {', '.join(others)} has Kubernetes {version}, and {plane} {has}",
+            remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
+        )
+    available = parse_available(reader.ask(plane, SOURCES[host.source].offers, line))
+    if available.error:
+        found = unusable_repository(host, line, available, Severity.ERROR)
+        raise Refused(f"{', '.join(borrowing)} would get the packages of {plane}: {found.text}", remedy=found.remedy)
+    if version not in available.versions:
+        raise Refused(
+            f"{version} is not in the package repository of {plane} or of {', '.join(borrowing)}",
+            remedy=f"add a repository with {version} to these hosts, or upgrade first: "
+            f"{suggest.orchestrator('upgrade plan')}",
+        )
+    found_keys = expiring_keys(host, available.keys, line, now)
+    return tuple(f"{plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
+
+
+def _warnings(
+    nodes: Sequence[Node], planes: Sequence[planner.NewMachine], cluster: ClusterToJoin, address: ApiAddress | None
+) -> tuple[str, ...]:
+    """Return what the operator has to do about new control plane nodes."""
+    warnings = []
+    host = urlsplit(f"//{cluster.endpoint}").hostname
+    if address and address.managers:
+        if KUBE_VIP not in address.managers.values():
+            new = ", ".join(m.name for m in planes)
+            warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
+    elif host not in {name for n in nodes for name in (n.name, *(a.address for a in n.addresses))}:
+        new = ", ".join(f"{m.address}:6443" for m in planes)
+        warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
+    total = len(planes) + sum(node.control_plane for node in nodes)
+    if total % 2 == 0:
+        warnings.append(f"{total} etcd members tolerate no more failures than {total - 1}: add another one soon")
+    return tuple(warnings)

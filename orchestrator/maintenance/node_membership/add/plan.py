@@ -1,0 +1,152 @@
+"""Plans that join fresh hosts to the cluster, and undo that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from msgspec import structs
+
+from orchestrator import suggest
+from orchestrator.accepting import accepted_subjects
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.errors import Refused
+from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.node_membership.add.steps import JoinCluster, LabelNode, PrepareMachine, UndoMachine
+from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
+from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.transport.locate import node_at_destination
+
+KIND = "node-add"
+WORKER, CONTROL_PLANE = "worker", "control-plane"
+ROLES = (WORKER, CONTROL_PLANE)
+
+#: Seconds. Packages may come over a slow link; kubeadm pulls images, and waits up to four minutes for the kubelet and
+#: for each static pod.
+PREPARE_S = 1800.0
+JOIN_S = 1200.0
+GATE_S = 600.0
+UNDO_S = 600.0
+FILE_S = 120.0
+#: How long all API servers must respond without interruption before the next control plane node joins.
+LASTS_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class NewMachine:
+    """A fresh host that becomes a node."""
+
+    name: str  # its hostname, which becomes the name of the node
+    address: str  # its address in the network of the cluster
+    role: str  # one of `ROLES`
+    host: str  # as for ssh: `[user@]host[:port]`
+    architecture: str = ""  # as Go names it
+    files: StageFiles.Params | None = None  # the binaries and images that it gets instead of packages
+
+
+@dataclass(frozen=True, slots=True)
+class AddRequest:
+    """What new nodes get."""
+
+    version: str  # of Kubernetes, such as `v1.36.3`
+    #: The cluster's control plane nodes when the machine joins. Settings and certificates come from the first one.
+    control_planes: tuple[str, ...]
+    labels: tuple[str, ...] = ()  # as `KEY=VALUE`
+    taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
+    accept: tuple[str, ...] = ()  # the values of --accept; see `kubeadm_checks`
+
+
+def kubeadm_checks(accept: Sequence[str]) -> tuple[str, ...]:
+    """Return the values of --accept that are meant for kubeadm, and not for a drain."""
+    return tuple(value for value in accept if not accepted_subjects([value], AT_RISK))
+
+
+def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) -> Plan:
+    """Prepare all machines and join the workers in parallel; then join control plane nodes one at a time."""
+    build = PlanBuilder(plan=name)
+    planes = [machine for machine in machines if machine.role == CONTROL_PLANE]
+    workers = [machine for machine in machines if machine.role == WORKER]
+    build.wave(
+        *(prepare_steps(build, machine, request) for machine in planes),
+        *(add_steps(build, machine, request) for machine in workers),
+    )
+    for machine in planes:
+        build.wave(join_steps(build, machine, request))
+        request = replace(request, control_planes=(*request.control_planes, machine.name))
+    return build.plan(KIND, f"add {', '.join(machine.name for machine in machines)}")
+
+
+def add_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
+    """Yield all steps that turn a fresh host into a Ready node. `build` needs the name of the plan.
+
+    Control plane nodes must not join at the same time: give each its own wave.
+    """
+    yield from prepare_steps(build, machine, request)
+    yield from join_steps(build, machine, request)
+
+
+def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
+    """Yield the steps that install the container runtime and Kubernetes. They do not change the cluster."""
+    yield build.step(
+        machine.name, PrepareMachine.Params(**_common(machine, request), files=bool(machine.files)), PREPARE_S
+    )
+    if machine.files:
+        yield build.step(machine.name, structs.replace(machine.files, **place_of(machine)), STAGE_FILES_S)
+
+
+def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
+    """Yield the steps that turn a prepared host into a Ready node."""
+    common, plane = _common(machine, request), machine.role == CONTROL_PLANE
+    join = JoinCluster.Params(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
+    yield build.step(machine.name, join, JOIN_S)
+    if request.labels:
+        yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), FILE_S)
+    gate = HealthGate.Params(
+        checks=("node", *(("components", "api", "etcd") if plane else ()), "daemons", "kubelet", "pods"),
+        version=request.version,
+        control_planes=(*request.control_planes, machine.name) if plane else request.control_planes,
+        lasts_s=LASTS_S if plane else 0.0,
+        noted="",
+        **place_of(machine),
+    )
+    yield build.step(machine.name, gate, GATE_S)
+    yield build.step(machine.name, TidyHost.Params(**place_of(machine)), FILE_S)
+
+
+def place_of(machine: NewMachine) -> dict[str, Any]:
+    """Return how the host is reached while there is no Node object."""
+    return {"address": machine.address, "provider": node_at_destination(machine.name, machine.host).provider_id}
+
+
+def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
+    return {
+        "version": request.version,
+        "control_planes": request.control_planes,
+        "control_plane": machine.role == CONTROL_PLANE,
+        **place_of(machine),
+    }
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Clean the hosts that have not finished joining, in reverse order, and delete their tokens.
+
+    Refuse if all of them have finished.
+    """
+    build = PlanBuilder(of_run=run)
+    begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in previous]
+    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in previous}
+    if begun and serving >= {step.node for step in begun}:
+        names = [step.node for step in begun]
+        raise Refused(
+            f"{run} has finished, and cannot be undone: {', '.join(names)} joined the cluster",
+            remedy=suggest.orchestrator("node remove", *names),
+        )
+    for step in reversed(begun):
+        if step.node not in serving:
+            params = {
+                name: getattr(step.params, name) for name in UndoMachine.Params.__struct_fields__ if name != "of_run"
+            }
+            build.add(step.node, UndoMachine.Params(**params), UNDO_S)
+    return build.plan("release", f"release {run}")

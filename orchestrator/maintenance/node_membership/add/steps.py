@@ -1,0 +1,493 @@
+"""Steps that turn a fresh host into a node: install, join, label; and the step that undoes them."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import secrets
+import string
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts, run_command
+from orchestrator.cluster.facts.kubeadm import parse_complaints
+from orchestrator.cluster.facts.packages import pattern
+from orchestrator.cluster.nodes import find_node
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.host import Completed, check_result
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    Needed,
+    Previous,
+    Step,
+    StepFacts,
+    StepParams,
+)
+from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
+from orchestrator.kube.pem import load_certificates
+from orchestrator.kube.versions import minor
+from orchestrator.maintenance.etcd.member_changes import ETCDCTL
+from orchestrator.maintenance.etcd.membership import members_of_node, unhealthy_members
+from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.node_membership.add import inheritance
+from orchestrator.maintenance.node_membership.add.facts import (
+    CLUSTER,
+    KUBELET_FLAGS,
+    MACHINE,
+    ClusterToJoin,
+    HostState,
+    RoleNeeds,
+    dual_stack_addresses,
+    machine_problem,
+    parse_cluster,
+    parse_flags,
+    parse_machine,
+)
+from orchestrator.maintenance.node_membership.add.manual_edits import read_manual_edits
+from orchestrator.maintenance.packages.sources import FILES, SOURCES
+from orchestrator.maintenance.packages.steps import host_facts, job_status, run_job, target_version
+from orchestrator.output.text import count
+from orchestrator.shell import invocation, script
+from orchestrator.transport.locate import network_address
+
+SHORT_S = 60.0
+#: How often a booting host is checked. One check waits up to 20 s.
+BOOT_QUESTIONS = 15
+
+CLAIM = script(__file__, "claim_machine.sh")
+PREPARE = script(__file__, "prepare.sh")
+JOIN = script(__file__, "join.sh")
+UNDO = script(__file__, "undo.sh")
+#: These run on a control plane node.
+SETTINGS = script(__file__, "collect_settings.sh")
+CERTIFICATES = script(__file__, "collect_certificates.sh")
+OPEN = script(__file__, "create_token.sh")
+CLOSE = script(__file__, "delete_token.sh")
+
+
+class AddParams(StepParams, frozen=True, kw_only=True):
+    """The host, and the cluster around it."""
+
+    version: str  # of Kubernetes
+    control_plane: bool = False  # the host becomes a control plane node
+
+
+def token_id(step: Step[Any]) -> str:
+    """Return the id of the token for a step's node. It is known before the token exists, so none is forgotten."""
+    return hashlib.sha256(f"{step.params.plan}/{step.node}".encode()).hexdigest()[:6]
+
+
+class PrepareMachine(Converge):
+    """Install the container runtime and Kubernetes on a fresh host, with the settings of the cluster's other nodes."""
+
+    name = "machine.prepare"
+    label = "prepare the host"
+
+    class Params(AddParams, frozen=True, kw_only=True):
+        """The host."""
+
+        files: bool = False  # binaries follow, so no Kubernetes package is installed
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        own: bool  # this plan has claimed the host
+        prepared: bool
+        occupied: list[str]  # what shows that the host is in use
+        enforcing: bool  # SELinux is enforcing
+        family: str  # its package manager
+        trace: str  # the `JobStatus.state` of the installation
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        state = parse_machine(step.node, reader.ask(step.node, MACHINE, step.params.plan))
+        return self.Facts(
+            own=state.own,
+            prepared=state.prepared,
+            occupied=list(state.occupied),
+            enforcing=state.enforcing,
+            family=state.family,
+            trace=job_status(reader, step).state,
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Blocked on a host that is in use."""
+        if facts.prepared:
+            return Done("installed")
+        if not facts.own and facts.occupied:
+            return Blocked(f"{step.node} is in use: found {', '.join(facts.occupied)}", _OTHER_HOST)
+        more = "the kubelet's unit" if step.params.files else f"Kubernetes {step.params.version}"
+        selinux = "; SELinux gets the same mode as on the control plane" if facts.enforcing else ""
+        return Needed(f"install containerd and {more}{selinux}", again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        p, version = step.params, target_version(step)
+        if facts.trace != "running":
+            if not facts.own:
+                _check_machine(writer, step)
+            run.guard()
+            _claim(writer, step)
+            plane = p.control_planes[0]
+            cluster = parse_cluster(plane, writer.ask(plane, CLUSTER, token_id(step), step.node))
+            traits = {"files": p.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.swap}
+            collect = invocation(SETTINGS, minor=minor(version), traits=[name for name, has in traits.items() if has])
+            done = run_command(writer, plane, collect, timeout_s=SHORT_S, private=True)
+            _write(writer, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
+        if p.files:
+            argv = invocation(PREPARE, plan=p.plan, version="", release=str(version))
+        else:
+            argv = invocation(PREPARE, plan=p.plan, version=pattern(version))
+        done = _run_to_end(writer, step, argv, run)
+        _check_passwords(step, done)
+        remedy = f"check {SOURCES.get(facts.family, FILES).checks} on {step.node}, then resume or undo the run"
+        # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
+        if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
+            remedy = f"on {step.node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
+        check_result(writer.host(step.node), done, remedy=remedy)
+
+
+def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
+    """Read a host's state, and wait until it has finished booting."""
+    for _ in range(BOOT_QUESTIONS):
+        state = parse_machine(host, reader.ask(host, MACHINE, plan))
+        if not state.booting:
+            break
+    return state
+
+
+def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> None:
+    """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
+    p, plane = step.params, step.params.control_planes[0]
+    cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
+    # The accepted checks are only known to the next step, which applies them.
+    needs = RoleNeeds(target_version(step), p.control_plane, accept=("SystemVerification",), files=p.files)
+    nodes = [node.name for node in reader.nodes()]
+    if problem := machine_problem(read_machine(reader, step.node, p.plan), nodes, cluster, needs):
+        raise Refused(f"{step.node}: {problem[0]}", remedy=problem[1])
+
+
+def _check_passwords(step: Step[PrepareMachine.Params], done: Completed) -> None:
+    """Raise an error with the apt source that requires a password. Passwords are not copied from other hosts."""
+    # Source: apt_auth.conf(5).
+    output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
+    last = output.rpartition("Building dependency tree")[2]  # an installation had begun: it did without the source
+    refused = re.search(r"Failed to fetch (\S+)\s+401\s", last) if done.rc else None
+    if refused:
+        source, plane = urlsplit(refused[1]).hostname, step.params.control_planes[0]
+        raise CommandFailed(
+            f"{step.node}: the apt source {source} requires a password (401 Unauthorized)",
+            remedy=f"on {plane}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
+            f"/etc/apt/auth.conf.d/kubernetes.conf on {step.node}, then resume",
+            rc=done.rc,
+        )
+
+
+class JoinCluster(Converge):
+    """Join the host with kubeadm, using a token that is deleted afterwards.
+
+    A new control plane node gets the shared certificates over this program's connections to both hosts. kubeadm's
+    `--upload-certs` would store them in the cluster, and need a second secret.
+    """
+
+    name = "machine.join"
+    label = "join the cluster"
+
+    class Params(AddParams, frozen=True, kw_only=True):
+        """What the new node gets."""
+
+        RESULT = "added"
+
+        taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
+        accept: tuple[str, ...] = ()  # names of kubeadm's checks that may fail
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        joining: bool  # kubeadm has been started on the host
+        joined: bool
+        token: bool  # the step's bootstrap token exists
+        node: bool  # the cluster has a node with this name
+        lacking: list[str]  # the etcd members that are not healthy
+        trace: str  # the `JobStatus.state` of `kubeadm join`
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        p = step.params
+        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
+        plane = p.control_planes[0]
+        cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
+        _, lacking = _members(reader, step) if p.control_plane else ((), ())
+        return self.Facts(
+            joining=machine.joining,
+            joined=machine.joined,
+            token=cluster.token,
+            node=cluster.node,
+            lacking=list(lacking),
+            trace=job_status(reader, step).state,
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Blocked while etcd would reject a new member. Done when the node is registered and the token is gone."""
+        if facts.joined and facts.node:
+            return Needed("delete its token", again=True) if facts.token else Done("joined")
+        if facts.joined:
+            return Needed("its kubelet has not registered yet")
+        if facts.node and not facts.joining:
+            return Blocked(f"a node named {step.node} already exists", _OTHER_HOST)
+        if facts.lacking and facts.trace != "running":
+            why = f"etcd cannot accept a new member: {'; '.join(facts.lacking)}"
+            return Blocked(why, f"check `{suggest.orchestrator('etcd status')}` and fix etcd, then resume")
+        return Needed(f"as a {'control plane node' if step.params.control_plane else 'worker'}", again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        try:
+            if not facts.joined:
+                if facts.trace != "running":
+                    self._open(writer, step, facts)
+                done = _run_to_end(writer, step, invocation(JOIN, plan=step.params.plan), run)
+                _check_kubeadm(writer, step, done)
+        except BaseException:
+            with suppress(OrchestratorError):  # the token expires in minutes; `resume` and `undo` also delete it
+                _close(writer, step)
+            raise
+        _close(writer, step)
+
+    def _open(self, writer: ClusterWriter, step: Step[Params], facts: Facts) -> None:
+        """Create the token, and write kubeadm's configuration to the host's tmpfs."""
+        p, identity = step.params, token_id(step)
+        _claim(writer, step)
+        if facts.joining:  # kubeadm starts over, and the member's data is gone
+            _remove_members(writer, step)
+        plane = p.control_planes[0]
+        drop_cached_facts(writer, plane)
+        cluster = parse_cluster(plane, writer.ask(plane, CLUSTER, identity, step.node))
+        secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
+        argv = invocation(OPEN, token_id=identity, delete_node=step.node if facts.joining else "")
+        run_command(writer, plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
+        flags = read_kubelet_flags(writer, step.node, plane, cluster)
+        pins = _pins(cluster.ca_pem)
+        settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
+        files = _control_plane_files(writer, step, settings) if p.control_plane else {}
+        # The keys of the cluster come last, so that they do not stay on a host because something else has failed.
+        for name, content in {"join.yaml": json.dumps(settings).encode(), **files}.items():
+            _write(writer, step, f"/run/orchestrator-{p.plan}/{name}", content)
+
+
+def _control_plane_files(
+    writer: ClusterWriter, step: Step[JoinCluster.Params], settings: dict[str, Any]
+) -> dict[str, bytes]:
+    """Return the other files that join.sh needs for a control plane node, and add what that takes to `settings`."""
+    p = step.params
+    directory, entries = inheritance.read_etcd_directory(writer, step.node)
+    if entries and not inheritance.etcd_directory_problem(directory, entries):
+        settings["nodeRegistration"]["ignorePreflightErrors"].append(inheritance.directory_check(directory))
+    site = inheritance.read_inheritance(writer, p.control_planes, step.node, p.address)
+    files = {f"pods/{name}": text.encode() for name, text in site.pods.items()}
+    source = p.control_planes[0]
+    edits = read_manual_edits(writer, source, p.version)
+    if patches := edits.patches(network_address(writer.node(source)), p.address):
+        files |= {f"patches/{name}": text.encode() for name, text in patches.items()}
+        settings["patches"] = {"directory": f"/run/orchestrator-{p.plan}/patches"}
+    lines = [*(f"copy {path}\n" for path in site.files), *(f"create {path}\n" for path in site.directories)]
+    argv, stdin = invocation(CERTIFICATES), "".join(lines).encode()
+    shared = run_command(writer, source, argv, stdin=stdin, timeout_s=SHORT_S, private=True)
+    return {**files, "certificates.tar": shared.stdout}
+
+
+def read_kubelet_flags(reader: ClusterReader, host: str, plane: str, cluster: ClusterToJoin) -> dict[str, str]:
+    """Return the flags, without dashes, that the kubelet of a new host needs to be like that of the node `plane`."""
+    server = urlsplit(f"//{cluster.endpoint}").hostname or ""
+    addresses = dual_stack_addresses(reader.node(plane))
+    flags = parse_flags(reader.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
+    # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
+    if "--cloud-provider=external" in host_facts(reader, plane).arguments:
+        return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
+    return flags
+
+
+def _check_kubeadm(writer: ClusterWriter, step: Step[JoinCluster.Params], done: Completed) -> None:
+    """Raise an error with kubeadm's failed checks, or with the end of its output."""
+    output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
+    failed = [complaint for complaint in parse_complaints(output) if complaint.fatal] if done.rc else []
+    if failed:
+        accept = " ".join(f"--accept {complaint.check}" for complaint in failed)
+        raise CommandFailed(
+            "\n".join(f"{step.node}: kubeadm's check {each.check} failed: {each.text}" for each in failed),
+            remedy=f"fix that on {step.node}, then resume; or undo the run, and add the host again with {accept}",
+            rc=done.rc,
+        )
+    remedy = f"check `journalctl -u kubelet` on {step.node}, then resume; or undo the run, which cleans the host"
+    check_result(writer.host(step.node), done, remedy=remedy)
+
+
+def join_configuration(
+    step: Step[JoinCluster.Params], token: str, endpoint: str, pins: Sequence[str], flags: Mapping[str, str]
+) -> dict[str, Any]:
+    """Return kubeadm's JoinConfiguration, with flags for the kubelet."""
+    # Source: kubeadm, `v1beta4`, which is there since 1.31 and takes flags as a list, and `v1beta3`.
+    p, new = step.params, target_version(step).line >= (1, 31)
+    taints = [*(["node-role.kubernetes.io/control-plane:NoSchedule"] if p.control_plane else []), *p.taints]
+    return {
+        "apiVersion": f"kubeadm.k8s.io/{'v1beta4' if new else 'v1beta3'}",
+        "kind": "JoinConfiguration",
+        "discovery": {"bootstrapToken": {"apiServerEndpoint": endpoint, "token": token, "caCertHashes": list(pins)}},
+        "nodeRegistration": {
+            "name": step.node,
+            "criSocket": "unix:///run/containerd/containerd.sock",
+            "taints": [_taint(text) for text in dict.fromkeys(taints)],
+            "ignorePreflightErrors": list(p.accept),
+            "kubeletExtraArgs": [{"name": n, "value": v} for n, v in flags.items()] if new else dict(flags),
+        },
+        **({"controlPlane": {"localAPIEndpoint": {"advertiseAddress": p.address}}} if p.control_plane else {}),
+    }
+
+
+def _taint(text: str) -> dict[str, str]:
+    front, _, effect = text.rpartition(":")
+    key, _, value = front.partition("=")
+    return {"key": key, "value": value, "effect": effect}
+
+
+def _pins(ca: str) -> list[str]:
+    """Return the hashes of the public keys. Source: kubeadm, `--discovery-token-ca-cert-hash`: of the key in DER."""
+    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
+
+    form = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
+    keys = [c.public_key().public_bytes(*form) for c in load_certificates(ca.encode())]
+    return [f"sha256:{hashlib.sha256(key).hexdigest()}" for key in keys]
+
+
+class LabelNode(Converge):
+    """Set labels. A kubelet may not give itself all of them. Source: Kubernetes, admission plugin NodeRestriction."""
+
+    name = "machine.label"
+    label = "set labels"
+
+    class Params(AddParams, frozen=True, kw_only=True):
+        """`labels` as `KEY=VALUE`."""
+
+        labels: tuple[str, ...]
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        labels: list[str]  # as `KEY=VALUE`
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        node = find_node(reader, step.node)
+        return self.Facts(labels=[f"{key}={value}" for key, value in node.labels.items()] if node else [])
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        missing = [label for label in step.params.labels if label not in facts.labels]
+        return Needed(f"set {', '.join(missing)}") if missing else Done("set")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        words = ["label", "--overwrite", "node", step.node, *step.params.labels]
+        argv = invocation(script(__file__, "run_kubectl.sh"), arguments=words)
+        run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)
+
+
+class UndoMachine(Converge):
+    """Delete the token and the node, and return the host to its previous state."""
+
+    name = "machine.undo"
+    label = "clean the host"
+
+    class Params(AddParams, frozen=True):
+        """The host."""
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        own: bool  # the plan has claimed the host
+        joining: bool  # kubeadm has been started there
+        node: bool
+        pods: list[str]  # the workloads' pods on the node
+        token: bool  # the bootstrap token exists
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        p, node = step.params, find_node(reader, step.node)
+        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
+        plane = p.control_planes[0]
+        pods = reader.pods_on(step.node).pods if node else ()
+        return self.Facts(
+            own=machine.own,
+            joining=machine.joining,
+            node=node is not None,
+            pods=[
+                pod.key
+                for pod in pods
+                if not (pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _OWN_PODS))
+            ],
+            token=parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node)).token,
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Blocked while the node runs workloads."""
+        if not facts.own and not facts.token:
+            return Done("the host is clean")
+        if facts.joining and facts.pods:
+            return Blocked(
+                f"{step.node} runs {count(len(facts.pods), 'pod')}, such as {facts.pods[0]}",
+                f"drain it with `{suggest.orchestrator('drain', step.node, '--ignore-daemonsets')}`, then undo the run "
+                "again",
+            )
+        return Needed("remove what was installed, and the node" if facts.joining else "remove what was installed")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        _close(writer, step)
+        _remove_members(writer, step)
+        argv, remedy = invocation(UNDO, plan=step.params.plan), f"fix that on {step.node}, then try again"
+        run_command(writer, step.node, argv, timeout_s=step.timeout_s or 0.0, remedy=remedy)
+        if facts.joining:
+            _close(writer, step, node=step.node)
+
+
+_OTHER_HOST = "use a fresh host; to clean a former node, run `kubeadm reset` and remove /etc/kubernetes"
+#: Controllers whose pods do not move. Source: the owner of a static pod's mirror is its node.
+_OWN_PODS = ("DaemonSet", "Node")
+
+
+def _members(reader: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tuple[str, ...]]:
+    """Return the IDs of the node's own etcd members, and why etcd would reject a new one."""
+    facts = read_members(reader, step.params.control_planes)
+    if not facts.members:
+        return (), (("no member responds",) if facts.stacked else ())
+    address = step.params.address
+    peer = f"https://[{address}]:2380" if ":" in address else f"https://{address}:2380"
+    own = tuple(m.id for m in members_of_node(facts.members, step.node, [peer]))
+    return own, unhealthy_members(facts, [f"{m:x}" for m in own])
+
+
+def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
+    """Remove what an attempt to join left in the list of etcd's members."""
+    if not step.params.control_plane:
+        return
+    for member in _members(writer, step)[0]:
+        argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
+        remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
+        run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
+
+
+def _claim(writer: ClusterWriter, step: Step[Any]) -> None:
+    remedy = f"fix that on {step.node}, then try again"
+    run_command(writer, step.node, invocation(CLAIM, plan=step.params.plan), timeout_s=SHORT_S, remedy=remedy)
+
+
+def _run_to_end(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
+    """Run the step's command, which survives a broken connection. If it has already exited, start it again."""
+    try:
+        return run_job(writer, step, argv, run, restart=True)
+    except (CommandTimedOut, CommandVanished) as err:
+        err.remedy = f"check that {step.node} is up, then resume"
+        raise
+
+
+def _write(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) -> None:
+    writer.host(step.node).write(path, content, mode=0o600, owner="root:root", timeout_s=SHORT_S)
+
+
+def _close(writer: ClusterWriter, step: Step[Any], node: str = "") -> None:
+    """Delete the token, and the Node object if it is named."""
+    argv = invocation(CLOSE, token_id=token_id(step), delete_node=node)
+    run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)

@@ -1,0 +1,302 @@
+"""Prepare `node remove`: check that the cluster works without the nodes, and build the plan."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from urllib.parse import urlsplit
+
+from orchestrator import suggest
+from orchestrator.accepting import accept_flag
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine import runs
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.plan import Plan
+from orchestrator.errors import HostUnreachable, Refused
+from orchestrator.kube.model import Node
+from orchestrator.maintenance.api_address import output as api_address
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.steps import DisableKeepalived
+from orchestrator.maintenance.api_address.survey import find_address
+from orchestrator.maintenance.drain_rules.fencing import leaving, out_of_service
+from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
+from orchestrator.maintenance.drain_rules.placement import why_no_node
+from orchestrator.maintenance.etcd.member_changes import refuse_own_api_server
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, quorum
+from orchestrator.maintenance.etcd.membership import lacks_quorum_after
+from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.forecast.facts import NodeStage, Verdict
+from orchestrator.maintenance.forecast.plan import drained
+from orchestrator.maintenance.forecast.survey import read_nodes, survey
+from orchestrator.maintenance.node_membership.distribution import refuse_rancher
+from orchestrator.maintenance.node_membership.remove import plan as planner
+from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest, RemoveTarget
+from orchestrator.maintenance.node_membership.remove.replicas import forecast_replicas
+from orchestrator.maintenance.node_membership.remove.site_files import find_site_files
+from orchestrator.maintenance.node_membership.remove.steps import (
+    LEFT,
+    SERVER,
+    DeleteSiteFiles,
+    LeaveEtcd,
+    ResetHost,
+    ask_api_servers,
+    repair_api_hint,
+)
+from orchestrator.maintenance.rolling import safeguards
+from orchestrator.output.text import count
+
+#: The name for --accept that removes a node whose host is down.
+UNREACHABLE = "NodeUnreachable"
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedRemoval:
+    """The plan, and what the operator should know before confirming it."""
+
+    plan: Plan
+    warnings: tuple[str, ...]
+    findings: tuple[Finding, ...] = ()
+
+
+def prepare(
+    app: Connection, names: Sequence[str], request: RemoveRequest, say: Callable[[str], None], *, unreachable: bool
+) -> PreparedRemoval:
+    """Run all safety checks, and build the plan.
+
+    `unreachable` is for nodes whose hosts are down: only their etcd members and Node objects are removed.
+    """
+    reader = app.reader
+    nodes = reader.nodes()
+    refuse_rancher(nodes)
+    app.machines.add_nodes(nodes)
+    removed = [node for node in nodes if node.name in names]
+    staying = [node for node in nodes if node.name not in names]
+    targets, warnings = _control_planes(app, removed, staying, say)
+    say(f"Checking {', '.join(names)}")
+    for node in removed:
+        _check_host(reader, node, unreachable=unreachable)
+        if unreachable:
+            _refuse_second_start(reader, node)
+        else:
+            _refuse_homeless(reader, node, staying, request, app.clock.wall())
+    if targets and not unreachable:
+        address = find_address(reader, [node.name for node in nodes if node.control_plane], app.session.server)
+        _refuse_last_holder(address, names)
+        warnings += api_address.describe(address, names)
+        request = replace(request, api_address=address)
+        for plane in targets:
+            files, notes = find_site_files(reader, plane, [node.name for node in staying if node.control_plane])
+            targets[plane] = replace(targets[plane], files=files)
+            warnings += notes
+    ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
+    replicas = forecast_replicas(reader, request.safeguards.checks, names)
+    warnings += replicas.warnings
+    if replicas.failing_checks:
+        ordered[-1] = replace(ordered[-1], failing_checks=replicas.failing_checks)
+    name = runs.plan_name(planner.KIND, app.clock.wall())
+    return PreparedRemoval(planner.remove(name, ordered, request), tuple(warnings), replicas.findings)
+
+
+def summary(plan: Plan, cluster: str) -> str:
+    """Return the text above the confirmation. It lists every node, because a selector may have chosen them."""
+    nodes = plan.nodes()
+    is_reachable = any(plan.steps_of(ResetHost.Params))
+    members = [step.node for step in plan.steps_of(LeaveEtcd.Params)]
+    steps = ["Drain the node"] if is_reachable else []
+    if members:
+        steps.append(f"Remove its etcd member ({', '.join(members)})")
+    if disabled := [step.node for step in plan.steps_of(DisableKeepalived.Params)]:
+        steps.append(f"Disable keepalived ({', '.join(disabled)})")
+    if is_reachable:
+        steps.append("Clean the host with kubeadm reset")
+        if files := dict.fromkeys(path for step in plan.steps_of(DeleteSiteFiles.Params) for path in step.params.files):
+            steps.append("\n     ".join(["Delete these files, which a remaining node also has:", *files]))
+        steps.append("Delete the Node object")
+    else:
+        steps.append("Delete the Node object and its pods; the host is not reset")
+    accepted = [] if is_reachable else [UNREACHABLE]
+    for drain in list(plan.steps_of(DrainParams))[:1]:
+        accepted += [f"{AT_RISK}={subject}" for subject in drain.params.despite]
+    lines = [f"Cluster {cluster}: permanently remove {', '.join(nodes)}"]
+    if len(nodes) > 1:
+        lines.append(f"For each of the {len(nodes)} nodes, one at a time:")
+    lines += [f"  {number}. {step}" for number, step in enumerate(steps, start=1)]
+    lines += [f"{label}: {text}" for label, text in safeguards.describe(plan).items()]
+    if accepted:
+        lines.append(f"Accepted: {', '.join(accepted)}")
+    return "\n".join([*lines, "This cannot be undone.", ""])
+
+
+# ---- control plane nodes --------------------------------------------------------------------------------------------
+
+
+def _control_planes(
+    app: Connection, removed: Sequence[Node], staying: Sequence[Node], say: Callable[[str], None]
+) -> tuple[dict[str, RemoveTarget], list[str]]:
+    """Return the control plane nodes to remove, with their etcd members, and warnings."""
+    planes, others = [n for n in removed if n.control_plane], [n.name for n in staying if n.control_plane]
+    if not planes:
+        return {}, []
+    named = ", ".join(node.name for node in planes)
+    if not others:
+        raise Refused(
+            f"{named}: no control plane node would be left",
+            remedy=f"add another one first: {suggest.orchestrator('node add HOST --role control-plane')}",
+        )
+    endpoint = control_plane_endpoint(app.reader.kubeadm_configuration())
+    for node in planes:
+        refuse_own_api_server(app, node, "which would be removed")
+        if endpoint in (node.name, *(a.address for a in node.addresses)):
+            raise Refused(
+                f"all nodes reach the API at {endpoint}, which is {node.name} (controlPlaneEndpoint)",
+                remedy="move that address to another control plane node or a load balancer first",
+            )
+    say(f"Checking {', '.join(others)}, and which API server each kubelet uses")
+    _refuse_kubelets_servers(app.reader, planes, [node.name for node in staying])
+    facts = _read_others(app.reader, others)
+    targets, gone = {}, []
+    for node in planes:
+        own = [m for m in facts.members if _belongs(m, node)]
+        gone += [f"{m.id:x}" for m in own]
+        if own and (why := lacks_quorum_after(facts, gone)):
+            raise Refused(
+                f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
+            )
+        peers = tuple(url for m in own for url in m.peer_urls)
+        targets[node.name] = RemoveTarget(node.name, node.name, peers, tuple(f"{m.id:x}" for m in own))
+    return targets, _tolerance(facts, gone) if gone else []
+
+
+def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:
+    """Refuse if no remaining node could hold the API's address."""
+    if address is None:
+        return
+    able = dict.fromkeys((*address.holders, *address.managers))
+    unmanaged = [node for node in address.holders if node in removed and node not in address.managers]
+    if not unmanaged and any(node not in removed for node in able):
+        return
+    if unmanaged:
+        raise Refused(
+            f"{unmanaged[0]} holds the API's address {address.address}, and neither kube-vip nor keepalived moves it",
+            remedy="move that address to another control plane node or a load balancer first",
+        )
+    manager = next(iter(address.managers.values()))
+    raise Refused(
+        f"no remaining node could hold the API's address {address.address}: {manager} only runs on {', '.join(able)}",
+        remedy=f"first set up {manager} for that address on a control plane node that stays",
+    )
+
+
+def _refuse_kubelets_servers(reader: ClusterReader, planes: Sequence[Node], staying: Sequence[str]) -> None:
+    """Refuse if remaining kubelets use one of these API servers: a kubelet keeps the address that it joined with."""
+    answers = attempt_all(staying, lambda name: sections(reader.ask(name, SERVER)).text("server").strip())
+    servers = {answer.item: urlsplit(answer.value).hostname for answer in answers if answer.value}
+    for plane in planes:
+        own = {plane.name, *(address.address for address in plane.addresses)}
+        if users := [name for name, server in servers.items() if server in own]:
+            raise Refused(
+                f"{count(len(users), 'kubelet')} would lose the API, because /etc/kubernetes/kubelet.conf points to "
+                f"{plane.name} on {', '.join(users[:5])}",
+                remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
+            )
+
+
+def _read_others(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
+    """Read etcd's members from the remaining control plane nodes. One of them needs a working API server."""
+    why, answering = ask_api_servers(reader, names)
+    if why:
+        raise Refused(why, remedy=repair_api_hint())
+    facts = read_members(reader, answering)
+    if facts.stacked and not facts.members:
+        raise Refused(
+            "cannot list the etcd members: none responds on the remaining control plane nodes, or quorum is lost",
+            remedy=suggest.orchestrator("etcd status"),
+        )
+    return facts
+
+
+def _belongs(member: Member, node: Node) -> bool:
+    """Return whether a member is the node's. A learner has no name before it starts."""
+    # Source: kubeadm 1.37, `GetEtcdPodSpec`: the name of a member is that of its node.
+    addresses = {address.address for address in node.addresses}
+    return member.name == node.name or any(urlsplit(url).hostname in addresses for url in member.peer_urls)
+
+
+def _tolerance(facts: EtcdFacts, gone: Sequence[str]) -> list[str]:
+    """Warn if etcd will not survive the loss of a member."""
+    left = [m.label for m in facts.members if not m.learner and f"{m.id:x}" not in gone]
+    if len(left) - 1 >= quorum(len(left)):
+        return []
+    return [f"etcd will have {count(len(left), 'member')} ({', '.join(left)}): if one fails, the API goes down"]
+
+
+# ---- hosts and pods -------------------------------------------------------------------------------------------------
+
+
+def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None:
+    """Refuse an unreachable host, or, with `unreachable`, a reachable one."""
+    name = node.name
+    try:
+        answer = sections(reader.ask(name, LEFT))
+    except HostUnreachable as err:
+        if not unreachable:
+            raise Refused(
+                f"{name} is unreachable: {err}",
+                remedy="if it is permanently gone, turn its power off, and move its pods: "
+                f"{suggest.orchestrator('node lost', name, '--fenced')}\nthen run:",
+                with_flags=[accept_flag(UNREACHABLE)],
+            ) from err
+        if not node.lost:
+            raise Refused(
+                f"{name} is unreachable, but still up, because its kubelet reports to the API: {err}",
+                remedy=f"fix the connection: {suggest.orchestrator('hosts check', name)}",
+            ) from err
+        return
+    if unreachable:
+        raise Refused(
+            f"{name} is reachable",
+            remedy=f"remove it without {accept_flag(UNREACHABLE)} (or --unreachable), so that its host is reset",
+        )
+    if "lacks" in answer:
+        raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that installed it")
+
+
+def _refuse_second_start(reader: ClusterReader, node: Node) -> None:
+    """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
+    if out_of_service(node):
+        return
+    left = [pod for pod in leaving(reader.pods_on(node.name).pods) if not pod.finished]
+    if pods := [pod for pod in left if pod.controller and pod.controller.kind != "DaemonSet"]:
+        raise Refused(
+            f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
+            remedy=f"turn its power off, run `{suggest.orchestrator('node lost', node.name, '--fenced')}`, and try "
+            "again",
+        )
+
+
+def _refuse_homeless(
+    reader: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
+) -> None:
+    """Refuse if evicted pods fit on no remaining node, unless `--accept ApplicationsAtRisk` allows that.
+
+    The forecast alone lets such pods pass if there is an autoscaler or another scheduler.
+    """
+    others = [each.name for each in staying]
+    stages = drained([[node.name]], removed=True)
+    gone = tuple(each.name for each in read_nodes(reader) if each.name not in (*others, node.name))
+    forecast = survey(reader, (NodeStage(cordoned=gone), *stages), request.flags, now).forecast
+    despite = {*request.flags.despite}
+    kept = (each for each in forecast.applications if despite.isdisjoint((Verdict.NEVER, each.name)))
+    if left := [impact.name for each in kept for impact in each.impacts if impact.shut_out]:
+        raise Refused(
+            f"{node.name} cannot be removed: {count(len(left), 'pod')} would fit on no other node: "
+            f"{', '.join(left[:5])}"
+            f" ({why_no_node(staying)})",
+            remedy=f"uncordon a node, or add one: {suggest.orchestrator('node add HOST --role worker')}\n"
+            "to remove it anyway, run:",
+            with_flags=[accept_flag(AT_RISK, "blocked")],
+        )

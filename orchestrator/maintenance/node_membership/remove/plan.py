@@ -1,0 +1,161 @@
+"""Plans that permanently remove nodes, and undo what can still be undone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.steps import DisableKeepalived
+from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, await_interrupted, end_drains
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, was_unschedulable
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
+from orchestrator.maintenance.node_membership.remove.steps import (
+    DeleteNode,
+    DeleteSiteFiles,
+    LeaveEtcd,
+    ResetHost,
+    ReturnNode,
+    WaitForVolumes,
+)
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
+from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.rolling.volume_steps import GRACE_S
+
+KIND = "node-remove"
+_REASON = "node remove"
+#: Seconds. etcd changes its members only after the others have been connected for five seconds.
+MEMBER_S = 120.0
+#: Seconds for `kubeadm reset`, which stops the containers one at a time.
+RESET_S = 900.0
+FILE_S = 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveTarget:
+    """A node to remove."""
+
+    name: str
+    member: str = ""  # the name of its etcd member; "" without one
+    peers: tuple[str, ...] = ()  # the member's peer URLs
+    ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
+    answers: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
+    files: tuple[str, ...] = ()  # the site's files that are deleted from the host
+    failing_checks: tuple[str, ...] = ()  # the health checks that cannot pass once it is gone
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveRequest:
+    """How nodes are removed."""
+
+    owner: str  # the owner of the cordons
+    flags: DrainParams  # the parameters of drains
+    drain_timeout_s: float | None
+    hooks: NodeHooks = NO_HOOKS
+    safeguards: Safeguards = NO_SAFEGUARDS
+    cordon_first: bool = True  # so that no pod moves to a node that is removed next
+    api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
+
+
+def remove_steps(
+    build: PlanBuilder,
+    target: RemoveTarget,
+    request: RemoveRequest,
+    *,
+    cordoned: bool = False,
+    leaving: Sequence[str] = (),
+) -> Iterator[Step[Any]]:
+    """Return the steps that take a node out of the cluster. `build` needs `plan`, the plan's name.
+
+    `leaving` are all the nodes that the plan removes.
+    """
+    # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
+    # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
+    name = target.name
+    options = MaintenanceOptions(
+        "", request.owner, request.flags, request.drain_timeout_s, hooks=request.hooks, safeguards=request.safeguards
+    )
+    steps = MaintenanceSteps(build, (), options, reason=_REASON)
+    yield from steps.begin_node(name)
+    drained = ""
+    if target.answers:
+        if not cordoned:
+            yield _cordon(build, name, request)
+        yield from steps.empty(name)
+        drained = build.latest(name, DrainParams)
+        yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
+        yield from await_interrupted(build, name, request.flags, cordoned=True)
+        yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
+    # keepalived goes right after the first step that cannot be undone.
+    has_keepalived = request.api_address is not None and name in request.api_address.configured
+    if target.ids:
+        leave = LeaveEtcd.Params(
+            member=target.member, peers=target.peers, old=target.ids, unreachable=not target.answers, takes_out=True
+        )
+        yield build.step(name, leave, MEMBER_S)
+        if has_keepalived:
+            yield build.step(name, DisableKeepalived.Params(), FILE_S)
+    if target.answers:
+        yield build.step(name, ResetHost.Params(drained=drained, takes_out=True), RESET_S)
+        if has_keepalived and not target.ids:
+            yield build.step(name, DisableKeepalived.Params(), FILE_S)
+        if target.files:
+            yield build.step(name, DeleteSiteFiles.Params(files=target.files), FILE_S)
+        yield build.step(name, TidyHost.Params(), FILE_S)
+    # The host's address is in the Node object, so a hook on the node cannot come after its deletion.
+    after = request.hooks.after_steps(build, name)
+    delete = build.step(name, DeleteNode.Params(), PATCH_TIMEOUT_S)
+    yield from (*after, delete) if request.hooks.after and request.hooks.after.on_node else (delete, *after)
+    checks = tuple(check for check in request.safeguards.checks if check.name not in target.failing_checks)
+    options = replace(options, safeguards=replace(request.safeguards, checks=checks))
+    yield from MaintenanceSteps(build, (), options, reason=_REASON).custom_checks(name, "checks-after", disrupted=True)
+
+
+def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
+    """Remove nodes one at a time."""
+    build = PlanBuilder(plan=name)
+    reachable = [target.name for target in targets if target.answers]
+    if request.cordon_first and reachable:
+        build.wave(*([_cordon(build, node, request)] for node in reachable))
+    names = [target.name for target in targets]
+    for target in targets:
+        build.wave(remove_steps(build, target, request, cordoned=request.cordon_first, leaving=names))
+    return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
+
+
+def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+    """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
+    build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), ""))
+    end_drains(build, plan, previous)
+    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in previous}
+    resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in previous}
+    found = {
+        step.node: was_unschedulable(previous, step.id) for step in plan.steps_of(Cordon.Params) if step.id in previous
+    }
+    steps = (
+        build.step(
+            node,
+            ReturnNode.Params(
+                found_unschedulable=found.get(node, False),
+                old=leaving[node].old if node in leaving else (),
+                reset=resets.get(node, ""),
+                halted=node in leaving and not leaving[node].unreachable,
+                keepalived=node in handover.paused_nodes(plan, previous),
+            ),
+            PATCH_TIMEOUT_S,
+        )
+        for node in plan.nodes()
+        if any(step.id in previous for step in plan.steps() if step.node == node)
+    )
+    if lanes := [[step] for step in steps]:
+        build.wave(*lanes)
+    return build.plan("release", f"release {run}")
+
+
+def _cordon(build: PlanBuilder, node: str, request: RemoveRequest) -> Step[Cordon.Params]:
+    return build.step(node, Cordon.Params(owner=request.owner, reason=_REASON), PATCH_TIMEOUT_S)

@@ -1,0 +1,92 @@
+"""Check whether Longhorn and Ceph can rebuild all replicas on the nodes that a removal leaves."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.decoding import convert
+from orchestrator.errors import ApiForbidden, ApiNotFound, Refused
+from orchestrator.kube import longhorn
+from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS, HealthCheck
+from orchestrator.maintenance.custom_checks.objects import kind_and_name
+from orchestrator.maintenance.custom_checks.storage import CEPH, LONGHORN
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.node_membership.remove import ceph
+from orchestrator.text import names
+
+T = TypeVar("T")
+TOO_FEW_NODES = "TooFewStorageNodes"
+#: Describes the volumes or pools that would stay degraded without some nodes.
+_Shortfalls = Callable[[Collection[str]], Iterable[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaForecast:
+    """What a removal means for storage."""
+
+    warnings: tuple[str, ...]
+    findings: tuple[Finding, ...]
+    failing_checks: tuple[str, ...]  # the health checks that cannot pass after the last node
+
+
+def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], removed: Sequence[str]) -> ReplicaForecast:
+    """Examine the storage systems that the run waits for. Raise Refused if it would get stuck between two nodes."""
+    systems = {LONGHORN: ("Longhorn", _read_longhorn), CEPH: ("Ceph", _read_ceph)}
+    warnings, findings, failing = [], [], []
+    for check in checks:
+        kind, _ = kind_and_name(check)
+        if kind not in systems:
+            continue
+        system, read = systems[kind]
+        try:
+            shortfalls = read(reader)
+        except (ApiForbidden, ApiNotFound, msgspec.ValidationError) as err:
+            warnings.append(f"cannot tell whether {system} can rebuild its replicas on the remaining nodes: {err}")
+            continue
+        if problem := _describe(system, shortfalls, removed[:-1]):
+            raise Refused(
+                f"{problem}, so the run could not continue with {removed[-1]}",
+                remedy="lower the replica count, remove fewer nodes, or first add a node with storage: "
+                f"{suggest.orchestrator('node add HOST --role worker')}",
+            )
+        if problem := _describe(system, shortfalls, removed):
+            remedy = "add a node with storage, or lower the replica count; if you accept this, it stays degraded"
+            findings.append(Finding(TOO_FEW_NODES, Severity.ERROR, CLUSTER, problem, remedy))
+            failing.append(check.name)
+    return ReplicaForecast(tuple(warnings), tuple(findings), tuple(failing))
+
+
+def _describe(system: str, shortfalls: _Shortfalls, removed: Sequence[str]) -> str:
+    found = sorted(set(shortfalls(removed)))
+    if not found:
+        return ""
+    return f"without {names(removed)}, {system} cannot get back to full replicas of {names(found, MAX_PROBLEMS)}"
+
+
+def _read_longhorn(reader: ClusterReader) -> _Shortfalls:
+    # Longhorn keeps its own object for a node that has left the cluster.
+    existing = {node.name for node in reader.nodes()}
+    nodes = _list(reader, f"{longhorn.API}/nodes", longhorn.LonghornNode)
+    return partial(
+        longhorn.shortfalls,
+        _list(reader, f"{longhorn.API}/settings", longhorn.SettingObject),
+        _list(reader, f"{longhorn.API}/volumes", longhorn.LonghornVolume),
+        _list(reader, f"{longhorn.API}/replicas", longhorn.ReplicaObject),
+        [node for node in nodes if node.metadata.name in existing],
+    )
+
+
+def _read_ceph(reader: ClusterReader) -> _Shortfalls:
+    owners = [owner for kind in ceph.POOL_OWNERS for owner in _list(reader, f"{ceph.API}/{kind}", ceph.PoolOwner)]
+    return partial(ceph.shortfalls, owners, reader.pods())
+
+
+def _list(reader: ClusterReader, path: str, kind: type[T]) -> list[T]:
+    return [convert(manifest, kind) for manifest in reader.manifests(path)]

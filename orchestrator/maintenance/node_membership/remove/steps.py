@@ -1,0 +1,360 @@
+"""Steps that permanently remove a node: its etcd member, Kubernetes on its host, and its Node object."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts, run_command
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_api
+from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.sections import Sections, define, sections
+from orchestrator.cluster.nodes import find_node
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
+from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.host import check_result
+from orchestrator.engine.parallel import attempt_all
+from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.api_address.steps import start_keepalived
+from orchestrator.maintenance.api_address.survey import read_addresses
+from orchestrator.maintenance.drain_rules.cordon_steps import CordonFacts, RestoreScheduling
+from orchestrator.maintenance.etcd.member_changes import (
+    ETCDCTL,
+    MemberListFacts,
+    MemberListStep,
+    MemberParams,
+    change_members,
+    read_member_list,
+    without_quorum,
+)
+from orchestrator.maintenance.etcd.membership import lacks_quorum_after
+from orchestrator.maintenance.etcd.quorum import ask_members
+from orchestrator.maintenance.packages.steps import job_status, run_job
+from orchestrator.maintenance.rolling.volume_steps import GRACE_S, AwaitDetach
+from orchestrator.maintenance.site.survey import list_paths
+from orchestrator.shell import invocation, script
+
+#: Kubernetes files and processes on a host: none after a reset. No arguments.
+LEFT = define("left", script(__file__, "list_left.sh"), 30.0)
+#: Where the host's kubelet reaches the API. No arguments.
+SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
+#: The file that makes a kubelet a node's. Source: kubeadm's documentation, "Implementation details".
+KUBELET = "/etc/kubernetes/kubelet.conf"
+#: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. A kubelet would
+#: start it again. Source: kube-apiserver, on SIGTERM, leaves the endpoints of the Service `kubernetes`.
+STOP_API_SERVER = script(__file__, "stop_api_server.sh")
+START_KUBELET = ("systemctl", "start", "kubelet")
+RESET = script(__file__, "reset_host.sh")
+DELETE_FILES = script(__file__, "delete_files.sh")
+
+
+def repair_api_hint() -> str:
+    """Return the hint for a removal that would leave no working API server."""
+    return f"fix another API server first: {suggest.orchestrator('doctor')}"
+
+
+def ask_api_servers(reader: ClusterReader, names: Sequence[str]) -> tuple[str, list[str]]:
+    """Return why none of these nodes has a working API server, or "", and which hosts are reachable."""
+    answers = attempt_all(names, lambda name: parse_api(reader.ask(name, queries.API, "0"))[0])
+    problems = [f"{answer.item}: {answer.error or answer.value}" for answer in answers if answer.error or answer.value]
+    listed = "; ".join(problems) or "there is no other control plane node"
+    why = f"no working API server would be left: {listed}" if len(problems) == len(names) else ""
+    return why, [answer.item for answer in answers if not answer.error]
+
+
+class WaitForVolumes(AwaitDetach):
+    """Wait until the volumes of evicted pods are detached, but not for long: the reset unmounts what is left."""
+
+    name = "remove.detach"
+
+    class Params(StepParams, frozen=True):
+        """No parameters: the step waits for all volumes of its node."""
+
+    def decide(self, facts: AwaitDetach.Facts, step: Step[Any], previous: Previous) -> Decision:
+        """Done without volumes, or after the wait."""
+        if not facts.attached:
+            return Done("no volume is attached")
+        why = f"attached: {', '.join(facts.attached[:5])}"
+        return Done(f"{why}; the reset unmounts them") if facts.waited_s >= GRACE_S else Needed(why)
+
+
+class LeaveEtcd(MemberListStep):
+    """Remove the node's member from the etcd cluster, while it still runs: two members need each other to agree."""
+
+    name = "remove.member"
+    label = "remove the etcd member"
+
+    class Params(MemberParams, frozen=True):
+        """The node's member. `old` has its ids when the plan was made; `others` is not used."""
+
+        unreachable: bool = False  # the host is down
+
+    class Facts(MemberListFacts, frozen=True, kw_only=True):
+        risk: str = ""  # why the other members would have no quorum
+        last_api: str = ""  # why no API server would be left
+        leads: bool = False  # the node's member is the leader
+        heir: str = ""  # the ID of the member that should lead next
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        asked = _asking_others(reader, step)
+        _, facts = ask_members(reader, asked.params.others)
+        leaders = {f"{status.leader:x}" for status in facts.statuses}
+        voters = {m.id for m in facts.members if not m.learner and f"{m.id:x}" not in step.params.old}
+        heirs = sorted((s for s in facts.statuses if s.id in voters), key=lambda s: -s.raft_applied)
+        return self.Facts(
+            **msgspec.structs.asdict(read_member_list(reader, asked)),
+            risk=lacks_quorum_after(facts, step.params.old) if facts.members else "",
+            last_api=ask_api_servers(reader, asked.params.others)[0],
+            leads=bool(leaders & set(step.params.old)),
+            heir=f"{heirs[0].id:x}" if heirs else "",
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Blocked if the remaining members would have no healthy majority, or no API server would work."""
+        if blocked := without_quorum(facts):
+            return blocked
+        if not facts.old:
+            return Done("the node has no etcd member")
+        if facts.risk:
+            return Blocked(
+                f"{step.node} cannot leave etcd: {facts.risk}",
+                f"fix etcd first: {suggest.orchestrator('etcd status')}",
+            )
+        if facts.last_api:
+            return Blocked(facts.last_api, repair_api_hint())
+        lead = "transfer leadership, then " if facts.leads else ""
+        return Needed(f"{lead}remove member {', '.join(facts.old)}", again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        asked = _asking_others(writer, step)
+        if facts.leads:
+            run.guard()
+            # Only the leader can transfer leadership.
+            argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", facts.heir])
+            remedy = f"check `{suggest.orchestrator('etcd status')}`, then resume"
+            run_command(writer, step.node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
+        drop_cached_facts(writer, *asked.params.others)
+        facts = self.probe(writer, step)
+        if isinstance(self.decide(facts, step, {}), Needed) and not facts.leads:
+            if not step.params.unreachable:
+                run.guard()
+                writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
+            for member in facts.old:
+                change_members(writer, asked, facts, run, "remove", member)
+
+
+def _asking_others(reader: ClusterReader, step: Step[LeaveEtcd.Params]) -> Step[LeaveEtcd.Params]:
+    """Return the step with the cluster's current control plane nodes, because some may have joined or left."""
+    others = _other_control_planes(reader, step.node)
+    return replace(step, params=msgspec.structs.replace(step.params, others=others))
+
+
+def _other_control_planes(reader: ClusterReader, node: str) -> tuple[str, ...]:
+    return tuple(n.name for n in reader.nodes() if n.control_plane and n.name != node)
+
+
+class ResetHost(Converge):
+    """Run `kubeadm reset` on the host, and remove what that leaves."""
+
+    name = "remove.reset"
+    label = "kubeadm reset"
+
+    class Params(StepParams, frozen=True):
+        """`drained`: the id of the step that drains the node."""
+
+        drained: str
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        left: list[str]  # the files and processes of Kubernetes on the host
+        last_api: str  # why no API server would be left
+        trace: str  # the `JobStatus.state` of the reset
+        rc: int
+        unschedulable: bool
+        socket: str = ""  # of the kubelet's container runtime
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        answer, job = sections(reader.ask(step.node, LEFT)), job_status(reader, step)
+        if "end" not in answer:
+            raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
+        left = [section.words[0] for section in answer.get("left", ())]
+        serves = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
+        return self.Facts(
+            left=left,
+            last_api=ask_api_servers(reader, _other_control_planes(reader, step.node))[0] if serves else "",
+            trace=job.state,
+            rc=job.rc,
+            unschedulable=reader.node(step.node).unschedulable,
+            socket=cri_socket(answer),
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Blocked while the node is schedulable, or has the last working API server."""
+        finished = facts.trace == "absent" or (facts.trace == "ended" and facts.rc == 0)
+        if finished and not facts.left:
+            return Done("the host is clean")
+        why = "also removes network rules, CNI configuration and kubeconfigs"
+        if not facts.unschedulable:
+            return Blocked(
+                f"{step.node} is not cordoned", "resume the run, which drains it", until=step.params.drained, then=why
+            )
+        if facts.last_api:
+            return Blocked(facts.last_api, repair_api_hint())
+        return Needed(f"{why}; left: {', '.join(facts.left[:5])}" if previous and facts.left else why)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        # A successful reset is repeated if Kubernetes files or processes came back.
+        # A resumed run finds the command by its arguments, and the reset deletes the files that have the socket.
+        socket = run.before.get("socket") if run.before else facts.socket
+        argv = invocation(RESET, socket=socket) if socket else invocation(RESET)
+        done = run_job(writer, step, argv, run, restart=facts.trace == "ended")
+        remedy = f"find out why `kubeadm reset` fails on {step.node}, then resume"
+        check_result(writer.host(step.node), done, remedy=remedy)
+
+
+def cri_socket(left: Sections) -> str:
+    """Return the socket of the kubelet's container runtime from the answer to `LEFT`; "" if it is not set."""
+    # Source: kubeadm, `DetectCRISocket`. Old versions write a flag of the kubelet, new ones its configuration.
+    flags = "\n".join(section.text for section in left.get("kubelet-flags", ()))
+    sockets = re.findall(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", flags, re.MULTILINE)
+    for section in left.get("kubelet-config", ()):
+        sockets.append((load_configuration(section.text) or {}).get("containerRuntimeEndpoint"))
+    return str(next(filter(None, sockets), ""))
+
+
+class DeleteSiteFiles(Converge):
+    """Delete the site's settings that `kubeadm reset` leaves, such as the keys for encryption at rest."""
+
+    name = "remove.files"
+    label = "delete the site's files"
+
+    class Params(StepParams, frozen=True):
+        """`files`: those of which a remaining control plane node had an identical copy."""
+
+        files: tuple[str, ...]
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        left: list[str] = []
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        return self.Facts(left=list(list_paths(reader, step.node, step.params.files).existing))
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        return Needed(f"delete {', '.join(facts.left)}") if facts.left else Done("deleted")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        remedy = f"delete {', '.join(facts.left)} on {step.node}, then resume"
+        run_command(writer, step.node, invocation(DELETE_FILES, files=facts.left), timeout_s=60.0, remedy=remedy)
+
+
+class DeleteNode(Converge):
+    """Delete the Node object. The control plane then deletes its lease, its pods and their volume attachments."""
+
+    name = "remove.node"
+    label = "delete the Node object"
+
+    class Params(StepParams, frozen=True):
+        """No parameters: the step's node is deleted."""
+
+        CONFIRMED = True
+        RESULT = "removed"
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        uid: str = ""  # of the Node object; "" without one
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        node = find_node(reader, step.node)
+        return self.Facts(uid=node.uid if node else "")
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Done when it is gone, even if another node has since joined under its name."""
+        before = recorded(previous, step.id, self.Facts) or facts
+        if not facts.uid or facts.uid != before.uid:
+            return Done("deleted")
+        return Needed("delete the Node object", again=True)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        writer.delete_node(writer.node(step.node))
+
+
+class ReturnNode(Converge):
+    """Undo the run's cordon, unless the node is already partly removed."""
+
+    name = "remove.return"
+    label = "return to service"
+
+    class Params(RestoreScheduling.Params, frozen=True):
+        """What the run cannot undo: the IDs of the node's member, and of the step that resets the host."""
+
+        EXPLAINS = True  # nodes that the run removed cannot return to service
+
+        old: tuple[str, ...] = ()
+        reset: str = ""
+        halted: bool = False  # the run may have stopped the kubelet
+        keepalived: bool = False  # the run may have stopped keepalived
+
+    class Facts(CordonFacts, frozen=True, kw_only=True):
+        lost: str = ""  # what the run has irreversibly removed
+        halted: bool = False  # the run has stopped the kubelet
+        paused: bool = False  # the run has stopped keepalived
+
+    def __init__(self, tools: Tools | None = None) -> None:
+        super().__init__(tools)
+        self._cordon = RestoreScheduling(tools)
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        if lost := _lost_part(reader, step):
+            return self.Facts(lost=lost)
+        halted = step.params.halted and "halted" in sections(reader.ask(step.node, LEFT))
+        paused = step.params.keepalived and read_addresses(reader, step.node).paused
+        return self.Facts(**msgspec.structs.asdict(self._cordon.probe(reader, step)), halted=halted, paused=paused)
+
+    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+        """Leave a partly removed node alone."""
+        if facts.lost:
+            return Done(f"cannot be undone: {facts.lost}")
+        if facts.halted:
+            return Needed("start the kubelet, which that run stopped")
+        if facts.paused:
+            return Needed("start keepalived, which that run stopped")
+        return self._cordon.decide(facts, step.read(RestoreScheduling.Params), previous)
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        if facts.halted:
+            run.guard()
+            remedy = f"check `journalctl -u kubelet` on {step.node}"
+            run_command(writer, step.node, START_KUBELET, timeout_s=60.0, remedy=remedy)
+            facts = self.probe(writer, step)
+        if facts.paused:
+            run.guard()
+            start_keepalived(writer, step.node)
+            facts = self.probe(writer, step)
+        if isinstance(self.decide(facts, step, {}), Needed):
+            self._cordon.apply(writer, step, facts, run)
+
+
+def _lost_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
+    """Return which part of the node was removed, and what to do next; "" if it is intact."""
+    node, p = step.node, step.params
+    if not find_node(reader, node):
+        return f"it has left the cluster; to join it again: {suggest.orchestrator('node add HOST --role ROLE')}"
+    remedy = f"; to complete the removal: {suggest.orchestrator('node remove', node)}"
+    if p.reset:
+        left = sections(reader.ask(node, LEFT)).get("left", ())
+        started = reader.job_status(node, JobId(p.plan, p.reset)).state != "absent"
+        if started or KUBELET not in {section.words[0] for section in left}:
+            return f"its host was reset{remedy}"
+    if p.old:
+        _, facts = ask_members(reader, _other_control_planes(reader, node))
+        if not set(p.old) <= {f"{m.id:x}" for m in facts.members}:
+            return f"its etcd member was removed{remedy}"
+    return ""

@@ -1,0 +1,259 @@
+"""List what is in a snapshot: Kubernetes objects, identified by the API server's keys.
+
+Values are only checked for their format, and never shown. ConfigMaps that the caller asks for are the exception.
+"""
+
+from __future__ import annotations
+
+import heapq
+import re
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from orchestrator.maintenance.snapshot_format.mvcc import fields
+from orchestrator.maintenance.snapshot_format.snapshot import entries
+from orchestrator.output.schema import Shape
+
+#: The kind of keys that are not Kubernetes', or have an unknown form.
+OTHER = "(other)"
+#: Where the API server keeps its objects. Source: its flag `--etcd-prefix`, which kubeadm does not set.
+ROOT = "/registry/"
+#: Further kinds, namespaces and ciphers are counted as other. A cluster has a few hundred kinds.
+MAX_KINDS = 8192
+MAX_PLACES = 1 << 17
+MAX_CIPHERS = 1024
+LARGEST = 10
+_ENCRYPTED = re.compile(rb"k8s:enc:([a-z0-9]{1,32}):(v[0-9]{1,3}):([^:]{1,253}):")
+
+# ---- keys -----------------------------------------------------------------------------------------------------
+
+# Source: Kubernetes 1.37, `pkg/kubeapiserver/default_storage_factory_builder.go` and k8s.io/apiserver
+# `DefaultStorageFactory.ResourcePrefix`: built-in resources are stored by their name alone, whatever their group.
+_BUILT_IN = {
+    # The last two are the list of API servers, which no client sees.
+    "": "ConfigMap Endpoints:endpoints Event LimitRange Namespace Node PersistentVolume PersistentVolumeClaim Pod "
+    "PodTemplate RangeAllocation:ranges ReplicationController ResourceQuota Secret Service ServiceAccount "
+    "MasterLease PeerServerLease",
+    "admissionregistration.k8s.io": "MutatingAdmissionPolicy MutatingAdmissionPolicyBinding "
+    "MutatingWebhookConfiguration ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding "
+    "ValidatingWebhookConfiguration",
+    "apiextensions.k8s.io": "CustomResourceDefinition",
+    "apiregistration.k8s.io": "APIService",
+    "apps": "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet",
+    "autoscaling": "HorizontalPodAutoscaler",
+    "batch": "CronJob Job",
+    "certificates.k8s.io": "CertificateSigningRequest ClusterTrustBundle PodCertificateRequest",
+    "coordination.k8s.io": "Lease LeaseCandidate",
+    "discovery.k8s.io": "EndpointSlice",
+    "flowcontrol.apiserver.k8s.io": "FlowSchema PriorityLevelConfiguration",
+    "internal.apiserver.k8s.io": "StorageVersion",
+    "networking.k8s.io": "IPAddress Ingress IngressClass NetworkPolicy ServiceCIDR",
+    "node.k8s.io": "RuntimeClass",
+    "policy": "PodDisruptionBudget PodSecurityPolicy",
+    "rbac.authorization.k8s.io": "ClusterRole ClusterRoleBinding Role RoleBinding",
+    "resource.k8s.io": "DeviceClass DeviceTaintRule PodSchedulingContext ResourceClaim ResourceClaimTemplate "
+    "ResourceSlice",
+    "scheduling.k8s.io": "PriorityClass",
+    "storage.k8s.io": "CSIDriver CSINode CSIStorageCapacity StorageClass VolumeAttachment VolumeAttributesClass",
+    "storagemigration.k8s.io": "StorageVersionMigration",
+}  # fmt: skip
+#: Path in etcd -> resource, where they differ.
+_SPECIAL = {
+    "controllers": "replicationcontrollers", "ingress": "ingresses", "minions": "nodes",
+    "podsecuritypolicy": "podsecuritypolicies", "services/endpoints": "endpoints", "services/specs": "services",
+}  # fmt: skip
+#: Groups with a path of their own, like those of custom resources: their servers are built into the API server.
+_GROUPED = frozenset({"apiextensions.k8s.io", "apiregistration.k8s.io"})
+
+
+def _plural(kind: str) -> str:
+    name = kind.lower()
+    return f"{name}es" if name.endswith("s") else f"{name[:-1]}ies" if name.endswith("y") else f"{name}s"
+
+
+def _table() -> dict[str, tuple[str, str, str]]:
+    """Return the path below the root of each built-in resource -> its kind, group and resource."""
+    table = {}
+    for group, words in _BUILT_IN.items():
+        for kind, _, plural in (word.partition(":") for word in words.split()):
+            resource = plural or _plural(kind)
+            table[f"{group}/{resource}" if group in _GROUPED else resource] = (kind, group, resource)
+    return table | {stored: table.pop(resource) for stored, resource in _SPECIAL.items()}
+
+
+_STORED = _table()
+
+
+class Key(msgspec.Struct, frozen=True, gc=False):
+    """An object, by its key."""
+
+    kind: str  # `Pod`; `RESOURCE.GROUP` of a custom resource; the path in etcd of an unknown resource; or `OTHER`
+    group: str  # "" for the core group and unknown resources
+    resource: str  # the plural, as in the API's paths; "" for `OTHER`
+    namespace: str  # "" without one
+    name: str  # for `OTHER` the whole key
+
+    @property
+    def custom(self) -> bool:
+        """The object is stored like a custom resource, which includes objects of aggregated API servers."""
+        return bool(self.group) and self.kind == f"{self.resource}.{self.group}"
+
+
+def parse_key(key: bytes) -> Key:
+    """Parse a key. Characters that a terminal would not print are escaped."""
+    # Source: Kubernetes' storage: `/registry/RESOURCE/[NAMESPACE/]NAME`, for custom resources with the group before the
+    # resource. A group has a dot (validation of CustomResourceDefinitions), the name of a resource has none.
+    text = key.decode(errors="backslashreplace")
+    if not text.isprintable():
+        text = text.encode("unicode_escape").decode()
+    parts = text[len(ROOT) :].split("/")
+    depth = 2 if "." in parts[0] or parts[0] == "services" else 1
+    names = parts[depth:]
+    if not text.startswith(ROOT) or not all(parts) or len(names) not in (1, 2):
+        return Key(OTHER, "", "", "", text)
+    stored = "/".join(parts[:depth])
+    if stored in _STORED:
+        kind, group, resource = _STORED[stored]
+    elif "." in parts[0]:
+        kind, group, resource = f"{parts[1]}.{parts[0]}", parts[0], parts[1]
+    else:
+        kind, group, resource = stored, "", stored
+    return Key(kind, group, resource, "" if len(names) == 1 else names[0], names[-1])
+
+
+# ---- values ---------------------------------------------------------------------------------------------------
+
+
+class Cipher(msgspec.Struct, frozen=True, order=True):
+    """How values are encrypted at rest."""
+
+    provider: str  # `aescbc`, `aesgcm`, `secretbox` or `kms`; `OTHER` after `MAX_CIPHERS`
+    version: str = ""  # `v1`; for KMS also `v2`
+    key: str = ""  # the name of the key in the API server's EncryptionConfiguration; for KMS the name of the plugin
+
+
+def parse_cipher(value: bytes) -> Cipher | None:
+    """Return how a value is encrypted; None if it is not."""
+    # Source: k8s.io/apiserver `storage/value/encrypt`, prefix `k8s:enc:PROVIDER:VERSION:NAME:`.
+    match = _ENCRYPTED.match(value)
+    return Cipher(*(part.decode(errors="backslashreplace") for part in match.groups())) if match else None
+
+
+def form_of(value: bytes) -> str:
+    """Return the format of a value: `protobuf`, `json` (custom resources), `encrypted`, or `other`."""
+    # Source: k8s.io/apimachinery `runtime/serializer/protobuf`: objects begin with `k8s` and a zero byte.
+    if value.startswith(b"k8s\x00"):
+        return "protobuf"
+    return "json" if value.startswith(b"{") else "encrypted" if _ENCRYPTED.match(value) else "other"
+
+
+# ---- count ----------------------------------------------------------------------------------------------------
+
+
+class Kind(Shape):
+    """The objects of one kind."""
+
+    kind: str  # Such as `Secret`, or `widgets.example.com` for a custom resource.
+    group: str  # The API group. Empty for the core group.
+    resource: str  # The name in etcd's keys.
+    objects: int  # The number of objects.
+    size_bytes: int  # The size of their keys and values.
+    encrypted: int  # The number of objects that are encrypted at rest.
+    namespaces: dict[str, int]  # Namespace to number of objects. Objects without a namespace are under the empty name.
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectCounts:
+    """The live keys of a snapshot."""
+
+    objects: int
+    size_bytes: int  # the size of keys and values
+    kinds: tuple[Kind, ...]  # sorted by name
+    forms: Mapping[str, int]  # `form_of` -> number of values
+    ciphers: Mapping[Cipher, int]  # cipher -> number of values
+    largest: tuple[tuple[Key, int], ...]  # the largest objects with their sizes in bytes, largest first
+    groups: Mapping[str, int]  # group of custom resources -> number of objects
+
+
+def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLACES) -> ObjectCounts:
+    """Count the live keys of a snapshot. Checksums are not compared: see `snapshot.examine`, also for `trailer`.
+
+    Memory use is bounded, whatever the file contains.
+    """
+    kinds: dict[tuple[str, str, str], Kind] = {}
+    namespaces = 0
+    forms: Counter[str] = Counter()
+    ciphers: Counter[Cipher] = Counter()
+    largest: list[tuple[int, bytes]] = []
+    for entry in entries(path, trailer=trailer):
+        key, size_bytes, cipher = parse_key(entry.key), len(entry.key) + len(entry.value), parse_cipher(entry.value)
+        name = (key.kind, key.group, key.resource)
+        if name not in kinds and len(kinds) >= MAX_KINDS:
+            name = (OTHER, "", "")
+        kind = kinds.setdefault(name, Kind(*name, 0, 0, 0, {}))
+        kind.objects += 1
+        kind.size_bytes += size_bytes
+        kind.encrypted += cipher is not None
+        namespace = key.namespace
+        if namespace not in kind.namespaces:
+            namespace = namespace if namespaces < max_places else OTHER
+            namespaces += 1
+        kind.namespaces[namespace] = kind.namespaces.get(namespace, 0) + 1
+        forms[form_of(entry.value)] += 1
+        if cipher:
+            ciphers[cipher if cipher in ciphers or len(ciphers) < MAX_CIPHERS else Cipher(OTHER)] += 1
+        heapq.heappush(largest, (size_bytes, entry.key))
+        if len(largest) > LARGEST:
+            heapq.heappop(largest)
+    ordered = [kinds[name] for name in sorted(kinds)]
+    groups: Counter[str] = Counter()
+    for kind in ordered:
+        kind.namespaces = dict(sorted(kind.namespaces.items()))
+        groups.update({kind.group: kind.objects} if Key(kind.kind, kind.group, kind.resource, "", "").custom else {})
+    return ObjectCounts(
+        objects=sum(kind.objects for kind in ordered),
+        size_bytes=sum(kind.size_bytes for kind in ordered),
+        kinds=tuple(ordered),
+        forms=dict(sorted(forms.items())),
+        ciphers=dict(sorted(ciphers.items())),
+        largest=tuple((parse_key(key), size) for size, key in sorted(largest, key=lambda e: (-e[0], e[1]))),
+        groups=dict(groups),
+    )
+
+
+# ---- ConfigMaps -----------------------------------------------------------------------------------------------
+
+#: Tags of the fields 1 and 2, if they have a length. Source: protobuf's encoding, "Message structure".
+_FIRST, _SECOND = 0x0A, 0x12
+
+
+def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
+    """Return kubeadm's ClusterConfiguration out of a snapshot; "" if there is none, or it is encrypted at rest."""
+    return config_map(path, "kube-system/kubeadm-config", trailer=trailer).get("ClusterConfiguration", "")
+
+
+def config_map(path: Path, name: str, *, trailer: bool = True) -> dict[str, str]:
+    """Return the data of the ConfigMap `NAMESPACE/NAME`; empty if there is none, or it is encrypted at rest."""
+    # Source: k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
+    key = f"{ROOT}configmaps/{name}".encode()
+    value = next((entry.value for entry in entries(path, trailer=trailer, prefix=key) if entry.key == key), b"")
+    try:
+        return _string_map(value) if form_of(value) == "protobuf" else {}
+    except ValueError:
+        return {}
+
+
+def _string_map(value: bytes) -> dict[str, str]:
+    """Parse field 2 of an object as a map of strings."""
+    # Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
+    strings = {}
+    for tag, start, stop in fields(value, 4, len(value)):
+        for inner, at, end in fields(value, start, stop) if tag == _SECOND else ():
+            if inner == _SECOND:
+                pair = {t: value[a:z].decode() for t, a, z in fields(value, at, end)}
+                strings[pair.get(_FIRST, "")] = pair.get(_SECOND, "")
+    return strings

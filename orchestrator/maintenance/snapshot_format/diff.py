@@ -1,0 +1,233 @@
+"""Compare two snapshots, or a snapshot with a running etcd, and summarize what a restore changed."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import msgspec
+
+from orchestrator import suggest
+from orchestrator.decoding import decoder
+from orchestrator.errors import BackupError, FactUnreadable
+from orchestrator.maintenance.snapshot_format.contents import OTHER, Key, parse_key
+from orchestrator.maintenance.snapshot_format.snapshot import entries
+
+_Rows = Iterable[tuple[bytes, int, int]]
+
+_ROUTINE = frozenset({"Event", "MasterLease", "PeerServerLease"})
+#: The Lease that runs of this tool hold.
+_OWN_LOCK = ("kube-system", "kube-orchestrator")
+_CACHE_KIB = 65536
+
+
+class Change(msgspec.Struct, frozen=True, gc=False):
+    """An object that differs, with its revision before and after; 0 where it does not exist."""
+
+    key: Key
+    before: int
+    after: int
+
+    @property
+    def action(self) -> str:
+        """`created`, `deleted` or `changed`."""
+        if not self.before:
+            return "created"
+        return "changed" if self.after else "deleted"
+
+    @property
+    def routine(self) -> bool:
+        """The change happens in any cluster all the time: renewed Leases, new and expired Events.
+
+        A Lease that was created or deleted is not routine, because it points to a node or a leader (except our lock).
+        Source: the API server keeps Events for an hour (`--event-ttl`), and notes its compactions in `compact_rev_key`.
+        """
+        if self.key.kind == "Lease":
+            return self.action == "changed" or (self.key.namespace, self.key.name) == _OWN_LOCK
+        return self.key.kind in _ROUTINE or (self.key.kind, self.key.name) == (OTHER, "compact_rev_key")
+
+
+# ---- compare --------------------------------------------------------------------------------------------------
+
+
+def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Change]:
+    """Compare two snapshots. Return the changes by kind, namespace and name.
+
+    Values are compared, not revisions: after a restore, two values may have the same revision. The values are compared
+    by their hash, which has a random key in each process. Checksums are not compared: see `snapshot.examine`, also for
+    the `trailer` of `after`.
+    """
+    sides = entries(before), entries(after, trailer=trailer)
+    old, new = (((e.key, e.mod_revision, hash(e.value)) for e in keys) for keys in sides)
+    return _changes(old, new, "mark != excluded.mark")
+
+
+def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
+    """Compare a snapshot with the keys of a running etcd, like `compare`.
+
+    The values of a running etcd are not read: a key has changed if its revision is higher than in the snapshot. Only
+    keys that begin with `/` are compared.
+    """
+    stored = entries(before, prefix=b"/")
+    old, new = (((e.key, e.mod_revision, e.mod_revision) for e in keys) for keys in (stored, live))
+    return _changes(old, new, "mark < excluded.mark")
+
+
+def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
+    """Compare the keys in a database on disk, because their number is unbounded. `differs` is a condition in SQL."""
+    # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
+    # Nobody else can open it.
+    add = "INSERT INTO object (key, {0}, mark) VALUES (?, max(1, ?), ?)"
+    update = f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = {differs}"
+    try:
+        with contextlib.closing(sqlite3.connect("")) as database:
+            database.create_function("place", 1, _place, deterministic=True)
+            database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
+            database.execute(
+                "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, mark, changed DEFAULT 1)"
+                " WITHOUT ROWID"
+            )
+            database.executemany(add.format("before"), old)
+            database.executemany(add.format("after") + update, new)
+            changed = "SELECT key, before, after FROM object WHERE changed ORDER BY place(key), key"
+            for key, before, after in database.execute(changed):
+                yield Change(parse_key(key), before, after)
+    except sqlite3.Error as err:
+        raise BackupError(
+            f"cannot compare the keys on disk: {err}", remedy="free up space in /var/tmp, or set TMPDIR to another disk"
+        ) from err
+
+
+def _place(key: bytes) -> str:
+    parsed = parse_key(key)
+    return f"{parsed.kind}\1{parsed.namespace}\1{parsed.name}"
+
+
+# ---- a running etcd -------------------------------------------------------------------------------------------
+
+
+class LiveKey(msgspec.Struct, frozen=True, gc=False):
+    key: bytes
+    mod_revision: int = 0
+
+
+class Live(msgspec.Struct, frozen=True):
+    """The keys of a running etcd at a revision."""
+
+    revision: int
+    keys: tuple[LiveKey, ...]
+
+
+class _Header(msgspec.Struct):
+    revision: int
+
+
+class _RangeResponse(msgspec.Struct):
+    header: _Header
+    kvs: tuple[LiveKey, ...] = ()
+    more: bool = False
+
+
+def parse_live(lines: Iterable[str]) -> Live:
+    """Parse the output of `etcdctl get / --prefix --keys-only -w json`."""
+    # Source: etcd 3.6 and 3.7 (`RangeResponse`): one line; keys in base64; the server leaves the values out.
+    try:
+        answer = decoder(_RangeResponse).decode("".join(lines))
+    except (msgspec.MsgspecError, UnicodeError) as err:
+        raise FactUnreadable(
+            f"cannot parse etcd's list of keys: {err}",
+            remedy=f"check its health: {suggest.orchestrator('etcd status')}",
+        ) from err
+    if answer.more:
+        raise FactUnreadable(
+            f"etcd returned only the first {len(answer.kvs)} keys",
+            remedy=f"take a new snapshot: {suggest.orchestrator('etcd backup')}\n"
+            f"then compare the two: {suggest.orchestrator('etcd diff BEFORE last')}",
+        )
+    return Live(answer.header.revision, answer.kvs)
+
+
+# ---- the summary of a restore ---------------------------------------------------------------------------------
+
+#: What happened to objects: deleted by the restore, brought back by it, or changed.
+LOST, BACK, DIFFERENT = "lost", "back", "different"
+_FATES = {"deleted": LOST, "created": BACK, "changed": DIFFERENT}
+#: The number of names that are kept for each kind in each namespace.
+FIRST = 5
+#: The number of names that are kept for nodes and volumes, which are checked one by one.
+MAX_NAMES = 200
+#: Changes to these are routine, because kubelets and controllers keep writing them. Losing or regaining one is not.
+_ALWAYS_CHANGING = frozenset({"Node", "Pod", "Endpoints", "EndpointSlice"})
+
+
+class ChangeGroup(msgspec.Struct, frozen=True, kw_only=True):
+    """Objects of one kind and namespace with the same fate."""
+
+    fate: str  # `LOST`, `BACK` or `DIFFERENT`
+    kind: str
+    namespace: str  # "" without one
+    objects: int
+    names: tuple[str, ...]  # the first few names
+
+
+class RestoreDiff(msgspec.Struct, frozen=True, kw_only=True):
+    """What a restore changed."""
+
+    before: str = ""  # the snapshot of the old state; "" without one
+    before_revision: int = 0
+    unknown: str = ""  # why the old state is not known; "" if it is
+    groups: tuple[ChangeGroup, ...] = ()  # sorted by fate, kind and namespace
+    routine: int = 0  # the number of routine changes, which are in no group
+    #: Fate -> nodes that only one state has; `volumes`: the same for PersistentVolumes.
+    nodes: dict[str, tuple[str, ...]] = {}
+    volumes: dict[str, tuple[str, ...]] = {}
+
+    def total(self, fate: str) -> int:
+        return sum(group.objects for group in self.groups if group.fate == fate)
+
+
+def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreDiff:
+    """Count the changes from the old state to the restored one."""
+    counts: dict[tuple[str, str, str], int] = {}
+    names: dict[tuple[str, str, str], list[str]] = {}
+    single: dict[str, dict[str, list[str]]] = {"Node": {}, "PersistentVolume": {}}
+    routine = 0
+    for change in changes:
+        kind, fate = change.key.kind, _FATES[change.action]
+        if change.routine or kind == "Lease" or (fate == DIFFERENT and kind in _ALWAYS_CHANGING):
+            routine += 1
+            continue
+        group = (fate, kind, change.key.namespace)
+        counts[group] = counts.get(group, 0) + 1
+        if counts[group] <= FIRST:
+            names.setdefault(group, []).append(change.key.name)
+        if kind in single and fate != DIFFERENT and len(single[kind].setdefault(fate, [])) < MAX_NAMES:
+            single[kind][fate].append(change.key.name)
+    order = (LOST, BACK, DIFFERENT)
+    groups = sorted(counts, key=lambda g: (order.index(g[0]), g[1:]))
+    return RestoreDiff(
+        before=before,
+        before_revision=revision,
+        groups=tuple(
+            ChangeGroup(fate=g[0], kind=g[1], namespace=g[2], objects=counts[g], names=tuple(names[g])) for g in groups
+        ),
+        routine=routine,
+        nodes={fate: tuple(names) for fate, names in single["Node"].items()},
+        volumes={fate: tuple(names) for fate, names in single["PersistentVolume"].items()},
+    )
+
+
+def encode(summary: RestoreDiff) -> bytes:
+    return msgspec.json.encode(summary)
+
+
+def decode(text: bytes, path: str) -> RestoreDiff:
+    try:
+        return decoder(RestoreDiff).decode(text)
+    except msgspec.MsgspecError as err:
+        raise FactUnreadable(
+            f"cannot read {path}: {err}",
+            remedy=f"delete it, and compare the snapshots: {suggest.orchestrator('etcd diff BEFORE AFTER')}",
+        ) from err

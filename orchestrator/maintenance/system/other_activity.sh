@@ -1,3 +1,0 @@
-. ./maintenance/system/activity.sh
-set -u
-describe_activity
