@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from orchestrator.accepting import accepted_names
 from orchestrator.commands.upgrade.preflight import addons as checks_addons
@@ -13,7 +13,7 @@ from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
 from orchestrator.commands.upgrade.preflight import settings as checks_settings
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.findings import Finding, worst_first
+from orchestrator.maintenance.findings import Finding, unaccepted, worst_first
 from orchestrator.maintenance.rolling import safeguards
 
 _CHECKS = (
@@ -57,3 +57,13 @@ def findings(situation: Situation) -> tuple[Finding, ...]:
 HIDING = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
 #: Findings that count without a newer version, too: OS updates and reboots still drain nodes.
 ALWAYS = HIDING | {AT_RISK, *safeguards.ACCEPTABLE}
+
+
+def blocking(found: Iterable[Finding], accept: Collection[str], *, upgrades: bool) -> tuple[Finding, ...]:
+    """Return the findings that block the run. Without a new version, only some count."""
+    return unaccepted((finding for finding in found if upgrades or finding.check in ALWAYS), accept)
+
+
+def waived(found: Iterable[Finding], accept: Collection[str]) -> tuple[str, ...]:
+    """Return the accepted checks that have found something."""
+    return tuple(sorted({finding.check for finding in found}.intersection(accept)))
