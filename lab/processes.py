@@ -140,12 +140,12 @@ class Daemon:
 
     def stop(self, *, timeout_s: float = 30) -> None:
         """End it, politely first."""
-        for sign, patience_s in ((signal.SIGTERM, timeout_s), (signal.SIGKILL, 5.0)):
+        for sign, retry_timeout_s in ((signal.SIGTERM, timeout_s), (signal.SIGKILL, 5.0)):
             pid = self.pid()
             if pid is None:
                 break
             os.kill(pid, sign)
-            deadline = time.monotonic() + patience_s
+            deadline = time.monotonic() + retry_timeout_s
             while self.pid() is not None and time.monotonic() < deadline:
                 time.sleep(0.02)
             with contextlib.suppress(ChildProcessError):  # another process may have started it

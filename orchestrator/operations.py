@@ -135,7 +135,9 @@ class App(Connection):
         from orchestrator.maintenance.drain.steps import server_dry_run  # noqa: PLC0415
 
         needed = [p.step for p in previews if not isinstance(p.decision, Done)]
-        return server_dry_run(self.server_dry_runner, needed, self.clock.wall(), timeout_s=self.settings.patience_s)
+        return server_dry_run(
+            self.server_dry_runner, needed, self.clock.wall(), timeout_s=self.settings.retry_timeout_s
+        )
 
     def resume(self, name: str) -> RunOutcome:
         """Continue a run where it stopped."""
@@ -176,7 +178,7 @@ class App(Connection):
         self.use_cluster_of_run(known)
 
         make_plan = undo_or_abandon if abandon and not known.ended else undo
-        plan = make_plan(known.run, known.plan, known.previous)
+        plan = make_plan(known.run, known.plan, known.history)
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)
         dead = runs.owner_process_dead(known.run)  # must be checked before this process opens the journal
@@ -227,7 +229,7 @@ class App(Connection):
                     )
             except OrchestratorError as err:
                 rollback_hint = run_kind(plan.kind).rollback_hint
-                if rollback_hint and (hint := load(rollback_hint)(plan, journal.previous, err)):
+                if rollback_hint and (hint := load(rollback_hint)(plan, journal.history, err)):
                     err.remedy = f"{err.remedy}\n{hint}"
                 raise
         if stop.soft:

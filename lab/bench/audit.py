@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 #: A request is written once it has been answered, and a watch once the server has noticed that its client is gone.
 QUIET_S = 0.5
-_PATIENCE_S = 30.0
+_RETRY_TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class Log:
         Raises:
             LabError: Requests keep arriving.
         """
-        deadline = time.monotonic() + _PATIENCE_S
+        deadline = time.monotonic() + _RETRY_TIMEOUT_S
         size = -1
         while (now := self._path.stat().st_size if self._path.exists() else 0) != size:
             if time.monotonic() > deadline:

@@ -23,7 +23,7 @@ APPLICATIONS = tuple(f"app-{number}" for number in range(10))
 #: Pods on the node -> the share of kubectl's time to reach without a preStop hook. With one, it is half of that.
 GOALS = {50: 0.5, 250: 0.2}
 _NAMESPACE = f"/namespaces/{objects.NAMESPACE}"
-_PATIENCE_S = 180.0
+_RETRY_TIMEOUT_S = 180.0
 
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -76,7 +76,9 @@ def _deploy(load: Client, pods: int, *, hook: bool) -> None:
         for collection in (f"/apis/apps/v1{_NAMESPACE}/deployments", f"/apis/apps/v1{_NAMESPACE}/replicasets"):
             load.ask("DELETE", collection)
         load.ask("DELETE", f"/api/v1{_NAMESPACE}/pods?gracePeriodSeconds=0")
-        load.wait("the pods to go", lambda: not load.get(f"/api/v1{_NAMESPACE}/pods")["items"], timeout_s=_PATIENCE_S)
+        load.wait(
+            "the pods to go", lambda: not load.get(f"/api/v1{_NAMESPACE}/pods")["items"], timeout_s=_RETRY_TIMEOUT_S
+        )
         _open_only(load, [DRAINED])
         load.create(
             *(objects.deployment(name, half, spec={"containers": [container | lifecycle]}) for name in APPLICATIONS)
@@ -96,7 +98,9 @@ def _open_only(load: Client, nodes: Sequence[str]) -> None:
 
 
 def _await_ready(load: Client, node: str, pods: int) -> None:
-    load.wait(f"{pods} ready pods", lambda: objects.ready_on(load, node) == pods, timeout_s=_PATIENCE_S, pause_s=0.3)
+    load.wait(
+        f"{pods} ready pods", lambda: objects.ready_on(load, node) == pods, timeout_s=_RETRY_TIMEOUT_S, pause_s=0.3
+    )
 
 
 def _row(pods: int, theirs: Run, ours: Sequence[Run], *, hook: bool) -> list[str]:

@@ -34,7 +34,7 @@ SWEEP_PODS = 250
 _EVICTIONS = ("--move-first", "never")
 _IDLE_S = 5
 _SETTLE_S = 1.0
-_PATIENCE_S = 180.0
+_RETRY_TIMEOUT_S = 180.0
 _PODS = f"/api/v1/namespaces/{objects.NAMESPACE}/pods"
 _DEPLOYMENT = f"/apis/apps/v1/namespaces/{objects.NAMESPACE}/deployments/{APP}"
 _BUDGET = f"/apis/policy/v1/namespaces/{objects.NAMESPACE}/poddisruptionbudgets/{APP}"
@@ -216,7 +216,7 @@ class _Populated:
         self._uncordon(DRAINED)
         self._uncordon(FREE)
         self._remove_pods()
-        self._load.wait("the application to be gone", self._gone, timeout_s=_PATIENCE_S)
+        self._load.wait("the application to be gone", self._gone, timeout_s=_RETRY_TIMEOUT_S)
 
     def _reset(self) -> None:
         """All pods back on the node, as in the beginning."""
@@ -239,9 +239,9 @@ class _Populated:
         """Wait until the controllers have seen it all, then let them come to rest."""
         self._load.wait(
             f"{self._pods} ready pods", lambda: objects.ready_on(self._load, DRAINED) == self._pods,
-            timeout_s=_PATIENCE_S, pause_s=0.3,
+            timeout_s=_RETRY_TIMEOUT_S, pause_s=0.3,
         )  # fmt: skip
-        self._load.wait("the application to be whole", self._whole, timeout_s=_PATIENCE_S, pause_s=0.3)
+        self._load.wait("the application to be whole", self._whole, timeout_s=_RETRY_TIMEOUT_S, pause_s=0.3)
         self._uncordon(FREE)
         time.sleep(_SETTLE_S)
 

@@ -28,7 +28,7 @@ ROUNDS = 3
 #: Wall time as a part of ansible's, to be reached.
 WALL = 0.7
 COMMAND = ("uname", "-r")
-PATIENCE_S = 600
+RETRY_TIMEOUT_S = 600
 
 OURS = "orchestrator"
 DEFAULTS = "ansible"
@@ -122,7 +122,7 @@ def _timed(argv: Sequence[str], env: Mapping[str, str], hosts: int) -> Taken:
     before, began = os.times(), time.monotonic()
     done = subprocess.run(
         [*TIED_TO_US, *argv], env=dict(env), stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False,
-        timeout=PATIENCE_S,
+        timeout=RETRY_TIMEOUT_S,
     )  # fmt: skip
     wall_s, after = time.monotonic() - began, os.times()
     release = os.uname().release

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from lab.state import Cluster, Node
 
-_PATIENCE_S = 600.0
+_RETRY_TIMEOUT_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,16 +42,16 @@ class Access:
         """In kind's order."""
         return tuple(node for node in self.cluster.nodes() if node.role == "worker")
 
-    def ssh(self, node: str, script: str, *, timeout_s: float = _PATIENCE_S) -> str:
+    def ssh(self, node: str, script: str, *, timeout_s: float = _RETRY_TIMEOUT_S) -> str:
         """Run a shell script on a node, stopping at the first failure, and return its output."""
         argv = ssh.command(self.cluster, node, ("bash", "-eu", "-o", "pipefail", "-s"))
         return run(argv, stdin=script, timeout_s=timeout_s)
 
-    def kubectl(self, *words: str, stdin: str | None = None, timeout_s: float = _PATIENCE_S) -> str:
+    def kubectl(self, *words: str, stdin: str | None = None, timeout_s: float = _RETRY_TIMEOUT_S) -> str:
         """Run kubectl, which must succeed, and return its output."""
         return run(self._kubectl(words), stdin=stdin, timeout_s=timeout_s)
 
-    def attempt(self, *words: str, timeout_s: float = _PATIENCE_S) -> subprocess.CompletedProcess[str]:
+    def attempt(self, *words: str, timeout_s: float = _RETRY_TIMEOUT_S) -> subprocess.CompletedProcess[str]:
         """Run kubectl, and return the outcome, whatever it is."""
         return attempt(self._kubectl(words), timeout_s=timeout_s)
 

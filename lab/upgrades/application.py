@@ -25,7 +25,7 @@ _CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 #: Set on every object that is deployed here.
 _LABELS = {"deployed-by": "lab"}
 _SELECTOR = "deployed-by=lab"
-_PATIENCE_S = 120.0
+_RETRY_TIMEOUT_S = 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,9 @@ def spread(access: Access, *, namespace: str = NAMESPACE, replicas: int = REPLIC
 
 
 def _roll_out(access: Access, namespace: str, replicas: int) -> None:
-    access.kubectl("-n", namespace, "rollout", "status", "deployment", "-l", _SELECTOR, f"--timeout={_PATIENCE_S:.0f}s")
+    access.kubectl(
+        "-n", namespace, "rollout", "status", "deployment", "-l", _SELECTOR, f"--timeout={_RETRY_TIMEOUT_S:.0f}s"
+    )
     settle(access, namespace=namespace, replicas=replicas)
 
 
@@ -160,5 +162,5 @@ def settle(access: Access, *, namespace: str = NAMESPACE, replicas: int = REPLIC
 
     wait_for(
         f"{replicas} ready pods of {NAME}, and its PDB to count them", counted,
-        timeout_s=_PATIENCE_S, remedy=f"kubectl -n {namespace} describe pdb {NAME}",
+        timeout_s=_RETRY_TIMEOUT_S, remedy=f"kubectl -n {namespace} describe pdb {NAME}",
     )  # fmt: skip

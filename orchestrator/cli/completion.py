@@ -12,12 +12,12 @@ from orchestrator.kube import kubeconfig as files
 from orchestrator.operations import App
 
 #: A completion that takes longer is worse than none.
-PATIENCE_S = 2.0
+RETRY_TIMEOUT_S = 2.0
 
 
 def nodes(kubeconfig: Path | None, context: str | None, incomplete: str) -> list[str]:
     """List the nodes whose names begin with `incomplete`, also as `node/NAME`."""
-    settings = ConnectionSettings(str(kubeconfig) if kubeconfig else None, context, patience_s=PATIENCE_S)
+    settings = ConnectionSettings(str(kubeconfig) if kubeconfig else None, context, retry_timeout_s=RETRY_TIMEOUT_S)
     prefix = "node/" if incomplete.startswith("node/") else ""
     return _beginning(incomplete, lambda: (prefix + n.name for n in App(settings, NullSink()).reader.nodes()))
 

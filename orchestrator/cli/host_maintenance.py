@@ -159,7 +159,7 @@ def maintain_hosts(
                 log(blocked.why)
         raise
     refuse_unaccepted(prepared.findings, accept, wording.run)
-    took = durations(run for previous in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(previous))
+    took = durations(run for history in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(history))
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
         log(report.text(prepared.work, took))
     else:
@@ -202,7 +202,7 @@ def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict
 
 
 def _result(work: maintenance.HostWork, outcome: RunOutcome, took_s: float | None) -> str:
-    applied = journal.read(runs.directory(outcome.run)).previous
+    applied = journal.read(runs.directory(outcome.run)).history
     skipped = noted_nodes(applied, DELETED)
     work = replace(work, targets=tuple(target for target in work.targets if target.name not in skipped))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}

@@ -15,7 +15,7 @@ from orchestrator.cli.help_layout import COMMON
 #: The heading of the options that select nodes.
 NODES = "Node selection"
 #: Read-only commands use a short timeout. The others must survive a restart of the API server.
-PATIENCE_S = 10.0
+RETRY_TIMEOUT_S = 10.0
 #: Exit code if hosts could not be reached, the same as for `HostError`.
 UNREACHED = 11
 #: Exit code if some objects could not be exported or restored, and the others were.

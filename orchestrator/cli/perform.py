@@ -134,7 +134,7 @@ def _undo_table(app: App, outcome: RunOutcome) -> str:
     if not plan.of_run:
         return f"{display_title(plan.title)}: nothing to do{end}"
     original = journal.read(runs.directory(plan.of_run))
-    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.previous}
+    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
     lines = []
     for preview in outcome.previews:
         node = preview.step.node

@@ -47,11 +47,11 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
 
     run = _run_that_knows(node, runs_on(app.session))
     nodes, source = saved_nodes(app.session), SAVED
-    planes = {n.name for n in nodes if n.control_plane}
+    control_planes = {n.name for n in nodes if n.control_plane}
     if run and node not in {n.name for n in nodes}:
-        nodes, source, planes = nodes_of_run(run), run.run, set(run.plan.control_planes)
-    if planes != {node}:
-        why.add_note(_why_not_alone(node, {n.name for n in nodes}, planes))
+        nodes, source, control_planes = nodes_of_run(run), run.run, set(run.plan.control_planes)
+    if control_planes != {node}:
+        why.add_note(_why_not_alone(node, {n.name for n in nodes}, control_planes))
         raise why
     if busy := runs.active_run(app.session.server):
         raise Locked(f"run {busy} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
@@ -72,8 +72,8 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)
     seen = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
     unseen = tuple(a.item.name for a in answers if a.error)
-    plane = next(n for n in nodes if n.name == node)
-    return CachedCluster((plane, *seen), unseen, source, over=run is None or not _in_progress(app, run, node))
+    control_plane = next(n for n in nodes if n.name == node)
+    return CachedCluster((control_plane, *seen), unseen, source, over=run is None or not _in_progress(app, run, node))
 
 
 def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
@@ -84,17 +84,17 @@ def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
 
 def _in_progress(app: Connection, run: Contents, node: str) -> bool:
     """Whether a recent run started to change that control plane node, and has not finished."""
-    begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.previous for s in run.plan.steps())
+    begun = any(s.node == node and s.action.startswith("kubeadm.") and s.id in run.history for s in run.plan.steps())
     return begun and not run.ended and app.clock.wall() - run.started < RECENT_S
 
 
-def _why_not_alone(node: str, nodes: Collection[str], planes: Collection[str]) -> str:
+def _why_not_alone(node: str, nodes: Collection[str], control_planes: Collection[str]) -> str:
     """Explain why `node` is not known to be the only control plane node."""
-    if node in planes:
-        others = ", ".join(sorted(set(planes) - {node}))
+    if node in control_planes:
+        others = ", ".join(sorted(set(control_planes) - {node}))
         return f"there are other control plane nodes: {others}; find out why their API servers are down"
     if node in nodes:
-        return f"{node} is not a control plane node; those are: {', '.join(sorted(planes))}"
+        return f"{node} is not a control plane node; those are: {', '.join(sorted(control_planes))}"
     other = _run_that_knows(node, runs.journals())
     if other is None:
         manual = suggest.orchestrator("help rollback")

@@ -263,13 +263,13 @@ class WriteClient(ReadClient, ApiWriter):
         return done
 
     def probes(self) -> ApiProbes:
-        return ApiProbes(self._session, self._clock, self._sink, patience_s=self._patience_s)
+        return ApiProbes(self._session, self._clock, self._sink, retry_timeout_s=self._retry_timeout_s)
 
     def reload_credentials(self) -> None:
         self._session.reload_credentials()
 
     def objects(self) -> ApiObjects:
-        return ApiObjects(self._session, self._clock, self._sink, patience_s=self._patience_s)
+        return ApiObjects(self._session, self._clock, self._sink, retry_timeout_s=self._retry_timeout_s)
 
     def store(self, url: str, node: str, open_store: OpenStore) -> Store:
         return self._store(url, node, open_store)

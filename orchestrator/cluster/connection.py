@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from orchestrator.transport.pool import HostPool
 
 #: How long to retry connecting to a host. A step that waits for a reboot connects again.
-HOST_PATIENCE_S = 30.0
+HOST_RETRY_TIMEOUT_S = 30.0
 
 
 class DryRun(StrEnum):
@@ -60,7 +60,7 @@ class ConnectionSettings:
     owner: str = ""  # the owner of cordons and leases; "" for `user@host`
     yes: bool = False  # start a plan for several nodes without asking
     dry_run: DryRun = DryRun.NONE
-    patience_s: float = 60.0  # how long to retry temporary API errors; see also `session.FIRST_CONTACT_S`
+    retry_timeout_s: float = 60.0  # how long to retry temporary API errors; see also `session.FIRST_CONTACT_S`
     chunk_size: int = 500  # objects in a page of a list; 0 for no pages
     ssh: bool = False  # connect to all nodes over SSH, including those of kind and minikube
     window: str = ""  # the maintenance window in which work on nodes may start; "" for any time
@@ -156,13 +156,13 @@ class Connection:
     @cached_property
     def records(self) -> RecordStore:
         """The cluster's holds and rollouts."""
-        from orchestrator.kube.records import PATIENCE_S, LeaseRecords  # noqa: PLC0415
+        from orchestrator.kube.records import RETRY_TIMEOUT_S, LeaseRecords  # noqa: PLC0415
 
-        return LeaseRecords(self.session, self.clock, NullSink(), patience_s=PATIENCE_S)
+        return LeaseRecords(self.session, self.clock, NullSink(), retry_timeout_s=RETRY_TIMEOUT_S)
 
     @property
     def _api_options(self) -> dict[str, Any]:
-        return {"patience_s": self.settings.patience_s, "chunk_size": self.settings.chunk_size}
+        return {"retry_timeout_s": self.settings.retry_timeout_s, "chunk_size": self.settings.chunk_size}
 
     # ---- hosts -------------------------------------------------------------------------------------------------------
 
@@ -195,7 +195,7 @@ class Connection:
             SshConfig(log=warn),
             Secrets(self._ask_secret),
             self.clock,
-            patience_s=HOST_PATIENCE_S,
+            retry_timeout_s=HOST_RETRY_TIMEOUT_S,
             recognize=self.recognize,
             environment=self._layouts.environment,
         )
@@ -204,7 +204,7 @@ class Connection:
         """Return a reader for facts about the API server and the credentials."""
         from orchestrator.kube.server_info import ServerInfo  # noqa: PLC0415
 
-        return ServerInfo(self.session, self.clock, patience_s=self.settings.patience_s)
+        return ServerInfo(self.session, self.clock, retry_timeout_s=self.settings.retry_timeout_s)
 
     def recognize(self, host: Machine, boot_id: str) -> None:
         """Raise OtherMachine unless the host, whose boot ID is not the expected one, is the node of its name."""
@@ -260,7 +260,7 @@ class Connection:
             retry.API_READ,
             KubeLeases(self.session, self.clock).read,
             clock=self.clock,
-            patience_s=self.settings.patience_s,
+            retry_timeout_s=self.settings.retry_timeout_s,
             scheduled=report_retries(self.sink),
         )
 

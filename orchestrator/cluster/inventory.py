@@ -116,8 +116,8 @@ def runs_on(session: Session) -> Iterator[Contents]:
 
 def nodes_of_run(run: Contents) -> tuple[Node, ...]:
     """Return the nodes that a run recorded."""
-    planes = run.plan.control_planes
-    return tuple(node_at(name, *at, control_plane=name in planes) for name, at in run.meta[runs.HOSTS].items())
+    control_planes = run.plan.control_planes
+    return tuple(node_at(name, *at, control_plane=name in control_planes) for name, at in run.meta[runs.HOSTS].items())
 
 
 def nodes_of_runs(session: Session) -> dict[str, Node]:

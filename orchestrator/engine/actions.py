@@ -19,8 +19,8 @@ from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import (
     Decision,
+    History,
     Plan,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -56,7 +56,7 @@ class StepContext:
     stopping: Callable[[], bool] = lambda: False
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     terminated: Callable[[], bool] = lambda: False
-    previous: Callable[[], Previous] = dict  # returns what the journal has recorded so far
+    history: Callable[[], History] = History  # returns what the journal has recorded so far
     note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # see `Journal.note`
 
     def first_facts(self, facts: F) -> F:
@@ -113,7 +113,7 @@ class Action(ABC):
         return self.probe(reader, step)
 
     @abstractmethod
-    def decide(self, facts: Any, step: Step[Any], previous: Previous) -> Decision:
+    def decide(self, facts: Any, step: Step[Any], history: History) -> Decision:
         """Compare the facts with the step's goal. Pure: the answer depends only on the arguments."""
 
     @abstractmethod

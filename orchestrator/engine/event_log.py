@@ -62,11 +62,11 @@ class EventLog:
 
 
 class _BoundedFile:
-    """A file for this user only. Lines that would make the file larger than `most_bytes` are left out."""
+    """A file for this user only. Lines that would make the file larger than `max_bytes` are left out."""
 
-    def __init__(self, path: Path, most_bytes: int) -> None:
+    def __init__(self, path: Path, max_bytes: int) -> None:
         self._path = path
-        self._most_bytes = most_bytes
+        self._max_bytes = max_bytes
 
     def write(self, line: str) -> None:
         """Append a line whole or not at all."""
@@ -74,7 +74,7 @@ class _BoundedFile:
         fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             size = os.fstat(fd).st_size
-            if size + len(data) <= self._most_bytes and os.write(fd, data) < len(data):
+            if size + len(data) <= self._max_bytes and os.write(fd, data) < len(data):
                 os.ftruncate(fd, size)
         finally:
             os.close(fd)

@@ -70,7 +70,7 @@ class Stream(Protocol):
     def send(self, content: bytes) -> None:
         """Send all of `content`."""
 
-    def receive(self, most_bytes: int) -> bytes:
+    def receive(self, max_bytes: int) -> bytes:
         """Return the next bytes as soon as there are any; b"" at the end."""
 
 

@@ -32,7 +32,7 @@ from typing import Any, Self
 import msgspec
 
 from orchestrator import child_process, suggest
-from orchestrator.engine.plan import Plan, Previous, StepFacts, StoredFacts
+from orchestrator.engine.plan import History, Plan, StepFacts, StoredFacts
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
 from orchestrator.paths import fsync_directory, fsync_file
 
@@ -65,7 +65,7 @@ class Contents:
     #: Who started the run, on which cluster, with which options; `machine` is where it was started or resumed.
     meta: Mapping[str, Any]
     started: float  # the start of the run, in seconds since the epoch
-    previous: Previous  # step id -> facts before this run first applied the step
+    history: History  # step id -> facts before this run first applied the step
     done: frozenset[str]  # ids of the finished steps
     #: Step id -> seconds from start to end, of steps that changed something without an interruption.
     durations: Mapping[str, float]
@@ -122,17 +122,17 @@ def _parse(records: list[Record]) -> Contents:
     if head["format"] != FORMAT:
         raise ValueError(f"its format is {head['format']}, this version reads {FORMAT}")
     meta, last = dict(head["meta"]), ""
-    previous: dict[str, StoredFacts] = {}
+    history: dict[str, StoredFacts] = {}
     done: set[str] = set()
     began: dict[str, float] = {}
     durations: dict[str, float] = {}
     for record in records:
         kind = record["kind"]
         if kind == "started":
-            previous.setdefault(record["step"], record["before"])
+            history.setdefault(record["step"], record["before"])
             began[record["step"]] = record["at"]
         elif kind == "noted":
-            previous[record["name"]] = record["value"]
+            history[record["name"]] = record["value"]
         elif kind == "finished":
             done.add(record["step"])
             if record["outcome"] == "changed" and record["step"] in began:
@@ -145,7 +145,7 @@ def _parse(records: list[Record]) -> Contents:
         elif kind != "command":
             raise ValueError(f'unknown record "{kind}"')
     plan = Plan.from_json(head["plan"])
-    return Contents(head["run"], plan, meta, float(head["at"]), previous, frozenset(done), durations, last)
+    return Contents(head["run"], plan, meta, float(head["at"]), History(history), frozenset(done), durations, last)
 
 
 def empty(directory: Path) -> bool:
@@ -178,7 +178,7 @@ class Journal:
         self._wall = wall
         self._write = write
         self._mutex = threading.Lock()
-        self._previous: dict[str, StoredFacts] = {}
+        self._history: dict[str, StoredFacts] = {}
         self._done: set[str] = set()
         self._lock = lock(directory)
         try:
@@ -230,7 +230,7 @@ class Journal:
                 journal._remove_incomplete_line()
             contents = read(directory)
             journal.run, journal.plan, journal.meta = contents.run, contents.plan, contents.meta
-            journal._previous, journal._done = dict(contents.previous), set(contents.done)
+            journal._history, journal._done = dict(contents.history), set(contents.done)
         except BaseException:
             journal.close()
             raise
@@ -250,10 +250,10 @@ class Journal:
         child_process.unlock(self._lock)
 
     @property
-    def previous(self) -> Previous:
+    def history(self) -> History:
         """Step id -> facts before this run first applied the step, as decoded from JSON."""
         with self._mutex:
-            return dict(self._previous)
+            return History(self._history)
 
     @property
     def done(self) -> frozenset[str]:
@@ -264,17 +264,17 @@ class Journal:
     def started(self, step: str, before: StoredFacts) -> None:
         """Record that a step is about to change something. Only the first facts of each step are kept."""
         with self._mutex:
-            if step in self._previous:
+            if step in self._history:
                 return
         record = self.mark("started", step=step, before=dict(before))
         with self._mutex:
-            self._previous[step] = record["before"]
+            self._history[step] = record["before"]
 
     def note(self, name: str, value: StepFacts) -> None:
         """Record a value, which `recorded` finds by its name. Unlike the ID of a step, a name begins with a letter."""
         record = self.mark("noted", name=name, value=msgspec.to_builtins(value))
         with self._mutex:
-            self._previous[name] = record["value"]
+            self._history[name] = record["value"]
 
     def finished(self, step: str, outcome: str, **details: str) -> None:
         """Record that a step reached its goal; `outcome` is `changed` or `skipped`. Reports show a `result`."""

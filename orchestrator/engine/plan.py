@@ -19,11 +19,18 @@ from orchestrator.errors import FactUnreadable
 
 #: The facts of a step as the journal stores them. `recorded` gives them their type back.
 StoredFacts = Mapping[str, Any]
-#: Step id -> the facts before this run first applied the step. Also the run's notes, by their names.
-Previous = Mapping[str, StoredFacts]
 
 #: Version of the JSON form. Plans of other versions are refused.
 FORMAT = 1
+
+
+class History(dict[str, StoredFacts]):
+    """What a run has recorded so far: the facts from before each started step, by step ID, and the notes, by name."""
+
+    @property
+    def has_started(self) -> bool:
+        """Whether any step has started. In a preview none has, so facts do not show the effects of earlier steps."""
+        return bool(self)
 
 
 class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -67,11 +74,11 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: Like `only_if`, but this step is skipped if `needed` is true.
     unless: str = ""
 
-    def skipped(self, previous: Previous) -> bool:
+    def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
-        if self.unless and previous.get(self.unless, {}).get("needed", False):
+        if self.unless and history.get(self.unless, {}).get("needed", False):
             return True
-        return bool(self.only_if) and not previous.get(self.only_if, {}).get("needed", True)
+        return bool(self.only_if) and not history.get(self.only_if, {}).get("needed", True)
 
 
 class StepFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,9 +90,9 @@ P = TypeVar("P", bound=StepParams)
 K = TypeVar("K", bound=StepParams)
 
 
-def recorded(previous: Previous, step_id: str, kind: type[F]) -> F | None:
+def recorded(history: History, step_id: str, kind: type[F]) -> F | None:
     """Return the facts from before the run first applied a step; None if the step has not started."""
-    return read_facts(previous[step_id], kind) if step_id in previous else None
+    return read_facts(history[step_id], kind) if step_id in history else None
 
 
 def read_facts(stored: StoredFacts, kind: type[F]) -> F:

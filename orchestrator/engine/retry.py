@@ -24,7 +24,7 @@ class Policy:
     name: str
     first_s: float  # the first pause
     factor: float  # each pause is the previous one times this
-    most_s: float  # the longest pause
+    max_s: float  # the longest pause
     give_up_s: float  # from the first attempt to the last; infinity leaves the end to the deadline
 
 
@@ -113,5 +113,5 @@ def _pause_s(policy: Policy, state: tenacity.RetryCallState) -> float:
     asked: float | None = getattr(_error(state), "retry_after_s", None)
     if asked is not None:
         return asked + random.uniform(0, RETRY_AFTER_EXCESS) * asked  # noqa: S311  no security here
-    grown = tenacity.wait_exponential(policy.first_s, policy.most_s, policy.factor)
+    grown = tenacity.wait_exponential(policy.first_s, policy.max_s, policy.factor)
     return random.uniform(MIN_PART, 1) * grown(state)  # noqa: S311

@@ -36,6 +36,7 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Lane,
     Needed,
     Plan,
@@ -87,7 +88,7 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
             elif isinstance(action, Wait) and (waits_for := action.describe(step)):
                 decisions[step.id] = Needed(waits_for)
             else:
-                decisions[step.id] = action.decide(action.probe_in_plan(reader, step, plan), step, {})
+                decisions[step.id] = action.decide(action.probe_in_plan(reader, step, plan), step, History())
                 has_host = not (action.creates_host and isinstance(decisions[step.id], Needed))
         return decisions
 
@@ -279,7 +280,7 @@ class _Run:
         run = self.journal.run
         step = next((failure.step for failure in self.failures if failure.error is err), None)
         interrupted = isinstance(err, Interrupted)
-        if isinstance(err, OrchestratorError) and self.journal.previous and not refused:
+        if isinstance(err, OrchestratorError) and self.journal.history.has_started and not refused:
             err.run = run
         try:
             if refused:
@@ -385,7 +386,7 @@ class _Run:
             may_repeat = False
 
     def _check_may_begin(self, lane: Lane) -> None:
-        if self.journal.previous and all(step.params.VERIFIES for step in lane.steps):
+        if self.journal.history.has_started and all(step.params.VERIFIES for step in lane.steps):
             return  # what was changed is always checked
         self.check_hold(lane)
         if why := self.closed(lane):
@@ -400,10 +401,10 @@ class _Run:
         )
 
     def _out_of_service(self, lane: Lane) -> bool:
-        return any(step.params.takes_out and step.id in self.journal.previous for step in lane.steps)
+        return any(step.params.takes_out and step.id in self.journal.history for step in lane.steps)
 
     def _is_prepared(self, lane: Lane) -> bool:
-        return any(step.params.PREPARES and step.id in self.journal.previous for step in lane.steps)
+        return any(step.params.PREPARES and step.id in self.journal.history for step in lane.steps)
 
     def _has_begun(self, lane: Lane) -> bool:
         """Return whether the lane has done something that should not stay as it is until the next window."""
@@ -431,15 +432,15 @@ class _Run:
         """Carry out a step. Return the decision if the step is blocked from the start."""
         began = self.clock.now()
         self._guard()
-        if step.params.skipped(self.journal.previous):
+        if step.params.skipped(self.journal.history):
             self._skip(step, "not needed")
             return None
         action = self.actions[step.action]
         facts = action.probe(self.writer, step)
-        decision = action.decide(facts, step, self.journal.previous)
+        decision = action.decide(facts, step, self.journal.history)
         if isinstance(decision, Blocked):
             return decision
-        interrupted = step.id in self.journal.previous and step.id not in self.journal.done
+        interrupted = step.id in self.journal.history and step.id not in self.journal.done
         self.journal.started(step.id, msgspec.to_builtins(facts))
         if isinstance(decision, Needed):
             self.emit_step(step, "step.started", why=decision.why)
@@ -467,11 +468,11 @@ class _Run:
         guard = partial(self._guard, deadline, finish_first=not only_waits)
         context = StepContext(
             self.journal.run, step, deadline, self.clock, partial(self.emit_step, step), guard,
-            before=self.journal.previous[step.id],
+            before=self.journal.history[step.id],
             waiting=partial(self._guard, deadline, finish_first=False),
             stopping=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
-            previous=lambda: self.journal.previous, note=self.journal.note,
+            history=lambda: self.journal.history, note=self.journal.note,
         )  # fmt: skip
         self._apply(action, facts, context)
         if isinstance(action, RunOnce):
@@ -482,7 +483,7 @@ class _Run:
             nonlocal last_why, reported_at
             guard()
             latest = action.probe(self.writer, step)
-            decision = action.decide(latest, step, self.journal.previous)
+            decision = action.decide(latest, step, self.journal.history)
             if isinstance(decision, Blocked):
                 raise Refused(decision.why, remedy=decision.remedy, with_flags=decision.with_flags)
             overdue = only_waits and self.clock.now() - reported_at >= REPEAT_S
@@ -537,7 +538,11 @@ class _Run:
 
     def _resume_hint(self, advice: str) -> str:
         """Return a hint. Once a step has started, the command line prints how to resume and undo the run itself."""
-        return advice if self.journal.previous else f"{advice}: {suggest.orchestrator('resume', self.journal.run)}"
+        return (
+            advice
+            if self.journal.history.has_started
+            else f"{advice}: {suggest.orchestrator('resume', self.journal.run)}"
+        )
 
 
 @dataclass(frozen=True, slots=True)

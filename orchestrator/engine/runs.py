@@ -158,7 +158,7 @@ def _summary(path: Path) -> RunSummary | None:
             return RunSummary(path.name, "stopped", changed, "stopped before its plan was written", over=True)
         return RunSummary(path.name, "running" if running else "damaged", changed, "")
     state = "running" if running else contents.state
-    over = not running and (contents.ended or not contents.previous)
+    over = not running and (contents.ended or not contents.history.has_started)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
     rollout, cluster = contents.meta.get(ROLLOUT) or ("", "")
     return RunSummary(path.name, state, contents.started, contents.plan.title, over, playbook, step, rollout, cluster)
@@ -187,7 +187,7 @@ def _read_kind(kind: str) -> Iterator[Contents]:
 def resumable(kind: str, server: str) -> str:
     """Return the last run of a kind that began to change a cluster, or its playbook, if it can be resumed; else ""."""
     stopped = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
-    return next((stopped.get(run.run, "") for run in journals_of(kind, server) if run.previous), "")
+    return next((stopped.get(run.run, "") for run in journals_of(kind, server) if run.history.has_started), "")
 
 
 def durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:

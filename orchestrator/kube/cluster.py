@@ -98,13 +98,13 @@ class ApiReader:
         clock: Clock,
         sink: Sink,
         *,
-        patience_s: float = retry.API_READ.give_up_s,  # how long temporary failures are retried
+        retry_timeout_s: float = retry.API_READ.give_up_s,  # how long temporary failures are retried
         chunk_size: int = CHUNK_SIZE,  # objects in a page of a list; 0 for all at once
     ) -> None:
         self._session = session
         self._clock = clock
         self._sink = sink
-        self._patience_s = patience_s
+        self._retry_timeout_s = retry_timeout_s
         self._chunk_size = chunk_size
         self._readings: dict[str, tuple[float, Any]] = {}
         self._budgets: tuple[float, tuple[Budget, ...] | None] = (0.0, None)
@@ -396,14 +396,18 @@ class ApiReader:
 
     def _retried(self, policy: retry.Policy, attempt: Callable[[], T]) -> T:
         return self._session.with_retries(
-            policy, attempt, clock=self._clock, patience_s=self._patience_s, scheduled=report_retries(self._sink)
+            policy,
+            attempt,
+            clock=self._clock,
+            retry_timeout_s=self._retry_timeout_s,
+            scheduled=report_retries(self._sink),
         )
 
     def _attempt(self, method: str, path: str, what: str, **request: Any) -> Response:
         """Send one request, and raise an error unless it succeeds, or has the status `accepted`."""
         accepted = request.pop("accepted", None)
         # If one of several API servers hangs, this leaves time to try another one.
-        timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), ATTEMPT * self._patience_s)
+        timeout_s = min(request.pop("timeout_s", REQUEST_TIMEOUT_S), ATTEMPT * self._retry_timeout_s)
         answer = self._session.send(method, path, timeout_s=timeout_s, **request)
         if answer.status < 300 or answer.status == accepted:
             self._startup.answered()

@@ -18,7 +18,7 @@ _PATH = f"{_LEASES}/{RECORDS_NAME}"
 #: Source: apimachinery, `TotalAnnotationSizeLimitB`: all annotations of an object may have 256 KiB.
 CAPACITY_BYTES = 200_000
 #: Short, because callers can do without a cluster that is down.
-PATIENCE_S = 5.0
+RETRY_TIMEOUT_S = 5.0
 
 #: Name -> JSON. A name has up to 63 letters, digits, dots and dashes.
 Records = Mapping[str, str]

@@ -93,10 +93,10 @@ class _ServerPods(Wire):
 class ServerInfo:
     """Reads facts about the API server and the credentials of the session. Changes nothing."""
 
-    def __init__(self, session: Session, clock: Clock, *, patience_s: float = retry.API_READ.give_up_s) -> None:
+    def __init__(self, session: Session, clock: Clock, *, retry_timeout_s: float = retry.API_READ.give_up_s) -> None:
         self._session = session
         self._clock = clock
-        self._patience_s = patience_s
+        self._retry_timeout_s = retry_timeout_s
 
     def server(self) -> ServerAnswer:
         """Return the version, the response time, and the difference of the clocks."""
@@ -177,13 +177,15 @@ class ServerInfo:
     ) -> Response:
         def attempt() -> Response:
             answer = self._session.send(
-                method, path, query=query, body=body, timeout_s=min(TIMEOUT_S, self._patience_s)
+                method, path, query=query, body=body, timeout_s=min(TIMEOUT_S, self._retry_timeout_s)
             )
             if answer.status >= 300:
                 raise self._session.failure(answer, what)
             return answer
 
-        return self._session.with_retries(retry.API_READ, attempt, clock=self._clock, patience_s=self._patience_s)
+        return self._session.with_retries(
+            retry.API_READ, attempt, clock=self._clock, retry_timeout_s=self._retry_timeout_s
+        )
 
 
 def _ahead(date: str | None, ours: float) -> float | None:

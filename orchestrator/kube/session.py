@@ -187,10 +187,10 @@ class Session:
         attempt: Callable[[], T],
         *,
         clock: Clock,
-        patience_s: float,
+        retry_timeout_s: float,
         scheduled: Callable[[OrchestratorError, float], None] | None = None,
     ) -> T:
-        """Retry temporary failures of `attempt` for `patience_s`, or for less if the server has never responded."""
+        """Retry temporary failures of `attempt` for `retry_timeout_s`, or less if the server has never responded."""
 
         def before_pause(err: OrchestratorError, pause_s: float) -> None:
             if pause_s >= self._first_contact_left_s():
@@ -198,7 +198,7 @@ class Session:
             if scheduled:
                 scheduled(err, pause_s)
 
-        return retry.call(policy, attempt, clock=clock, deadline=clock.now() + patience_s, scheduled=before_pause)
+        return retry.call(policy, attempt, clock=clock, deadline=clock.now() + retry_timeout_s, scheduled=before_pause)
 
     def _first_contact_left_s(self) -> float:
         """Return how much of `FIRST_CONTACT_S` is left; infinity if that limit does not apply."""

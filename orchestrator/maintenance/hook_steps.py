@@ -9,7 +9,7 @@ from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.cluster.user_commands import Variables, exports, local_environment, with_variables
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.host import check_result
-from orchestrator.engine.plan import Decision, Needed, Plan, PlanBuilder, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, History, Needed, Plan, PlanBuilder, Step, StepFacts, StepParams
 
 #: The time that a hook's step has in addition to the hook's own timeout.
 _EXTRA_S = 60.0
@@ -92,7 +92,7 @@ class RunHook(RunOnce):
         on_node: bool  # run the command on the node, as root, instead of on this machine
         variables: Variables = ()  # those of a playbook that the command uses
 
-    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         return Needed("your command")  # its text may contain a token
 
     def result(self, facts: StepFacts, step: Step[Params]) -> str:

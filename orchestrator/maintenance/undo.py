@@ -8,7 +8,7 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.plan import Plan, Previous, display_title
+from orchestrator.engine.plan import History, Plan, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
@@ -19,35 +19,35 @@ _CORDON, _RETURN, _BASELINE = "node.cordon", "node.return", "cluster.baseline"
 _UNDO_COMMAND = "playbook.release"
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Return the plan that undoes what `run` has done so far."""
     if not run_kind(plan.kind).undo:
         raise Refused(
             f"run {run} ({display_title(plan.title)}) cannot be undone",
             remedy=f"to finish it: {suggest.orchestrator('resume', run)}",
         )
-    return _plan_with(run_kind(plan.kind).undo, run, plan, previous)
+    return _plan_with(run_kind(plan.kind).undo, run, plan, history)
 
 
-def undo_or_abandon(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo_or_abandon(run: str, plan: Plan, history: History) -> Plan:
     """Return the plan of `undo --abandon`. If maintenance cannot be undone, its nodes still return to service.
 
     Other runs that refuse an undo cannot be abandoned: only `resume` restarts the components that they stopped.
     """
     kind = run_kind(plan.kind)
     if not kind.undo:
-        return Plan("release", f"release {run}", remove_probes(run, plan, previous))
+        return Plan("release", f"release {run}", remove_probes(run, plan, history))
     try:
-        return undo(run, plan, previous)
+        return undo(run, plan, history)
     except Refused:
         if not kind.maintenance:
             raise
-    return _plan_with(Run().undo, run, plan, previous)
+    return _plan_with(Run().undo, run, plan, history)
 
 
-def _plan_with(planner: str, run: str, plan: Plan, previous: Previous) -> Plan:
-    undone: Plan = load(planner)(run, plan, previous)
-    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, previous), *remove_probes(run, plan, previous)))
+def _plan_with(planner: str, run: str, plan: Plan, history: History) -> Plan:
+    undone: Plan = load(planner)(run, plan, history)
+    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, history), *remove_probes(run, plan, history)))
 
 
 def undoes_everything(kind: str, undo_plan: Plan) -> bool:
@@ -61,7 +61,7 @@ def undoes_everything(kind: str, undo_plan: Plan) -> bool:
 
 def has_begun_work(run: Contents) -> bool:
     """Return whether a run has got further than recording its baseline."""
-    return any(step.id in run.previous and step.action != _BASELINE for step in run.plan.steps())
+    return any(step.id in run.history and step.action != _BASELINE for step in run.plan.steps())
 
 
 def would_undo(run: str) -> bool:
@@ -71,7 +71,7 @@ def would_undo(run: str) -> bool:
     except OrchestratorError:
         return bool(run_kind(runs.kind_of(run)).undo)
     try:
-        undo_plan = undo(run, known.plan, known.previous)
+        undo_plan = undo(run, known.plan, known.history)
     except OrchestratorError:
         return False
     except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
@@ -94,13 +94,13 @@ def would_stay_open(run: str) -> bool:
         return False
     if not run_kind(known.plan.kind).undo:
         return True
-    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.previous))
+    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.history))
 
 
 def _cordons(run: Contents) -> dict[str, bool]:
     """Return each node that the run began to cordon, and whether the run has left it cordoned."""
     last = {
-        step.node: step for step in run.plan.steps() if step.id in run.previous and step.action in (_CORDON, _RETURN)
+        step.node: step for step in run.plan.steps() if step.id in run.history and step.action in (_CORDON, _RETURN)
     }
     return {node: step.action == _CORDON or step.id not in run.done for node, step in last.items()}
 

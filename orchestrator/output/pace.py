@@ -77,8 +77,8 @@ class Pace:
             self._lines[wait] = _Line(content, now, now, AGAIN_S, left)
             return True
         same = content == last.content
-        least_s = max(pause_s, SHARE * (now - last.since)) if pause_s else 0.0
-        if now - last.at < (last.again_s if same else least_s):
+        min_s = max(pause_s, SHARE * (now - last.since)) if pause_s else 0.0
+        if now - last.at < (last.again_s if same else min_s):
             return False
         self._lines[wait] = _Line(content, last.since, now, 2 * last.again_s if same else AGAIN_S, left)
         return True

@@ -84,14 +84,14 @@ class Machine:
     transport: Transport
     secrets: Secrets
     clock: Clock
-    patience_s: float  # how long connections are retried
+    retry_timeout_s: float  # how long connections are retried
     boot_id: str = ""  # identifies the host at the first contact; "" accepts any host
     recognize: Recognize | None = None  # decides about a host with a different boot ID
     uses_sudo: bool = True  # otherwise all commands run, and all files are written, as the user who logs in
     environment: Environment | None = None
 
     def __post_init__(self) -> None:
-        self._policy = replace(retry.HOST_CONNECT, give_up_s=self.patience_s)
+        self._policy = replace(retry.HOST_CONNECT, give_up_s=self.retry_timeout_s)
         self._sudo: Sudo | None = None
         self._recognized = not self.boot_id
         self._mutex = threading.Lock()
@@ -148,7 +148,7 @@ class Machine:
 
     def ask_whether_up(self) -> Answer:
         """Run an empty command, without retries. A refused connection also proves that the machine is up."""
-        once = replace(self, patience_s=0.0)
+        once = replace(self, retry_timeout_s=0.0)
         try:
             once.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
         except HostError as err:

@@ -24,7 +24,7 @@ class HostPool:
     config: SshConfig
     secrets: Secrets
     clock: Clock
-    patience_s: float
+    retry_timeout_s: float
     recognize: Recognize | None = None  # decides about hosts whose boot ID differs from their Node's
     environment: Environment | None = None
 
@@ -54,7 +54,7 @@ class HostPool:
             transport,
             self.secrets,
             self.clock,
-            self.patience_s,
+            self.retry_timeout_s,
             location.boot_id,
             self.recognize,
             environment=self.environment,

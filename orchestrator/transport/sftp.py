@@ -153,9 +153,9 @@ class _StreamSocket:
             raise OSError(str(self.error))
         return len(content)
 
-    def recv(self, most_bytes: int) -> bytes:
+    def recv(self, max_bytes: int) -> bytes:
         try:
-            if self.error is None and (chunk := self._receive(most_bytes)):
+            if self.error is None and (chunk := self._receive(max_bytes)):
                 return chunk
         except HostError as err:
             self.error = self.error or err
@@ -166,9 +166,9 @@ class _StreamSocket:
             )
         raise OSError(str(self.error))
 
-    def _receive(self, most_bytes: int) -> bytes:
+    def _receive(self, max_bytes: int) -> bytes:
         """Return the next bytes of packets. The first packet begins with a zero byte, which text never has."""
-        while chunk := self._stream.receive(most_bytes):
+        while chunk := self._stream.receive(max_bytes):
             if self._has_packets:
                 return chunk
             text, zero, rest = chunk.partition(b"\0")

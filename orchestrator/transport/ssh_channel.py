@@ -107,10 +107,10 @@ class ChannelStream:
         except BROKEN as err:
             raise self._lost(err) from err
 
-    def receive(self, most_bytes: int) -> bytes:
+    def receive(self, max_bytes: int) -> bytes:
         """Return the next bytes; b"" only if the server ended the stream, not if the connection broke."""
         try:
-            if (chunk := self._channel.recv(most_bytes)) or self._channel.eof_received:
+            if (chunk := self._channel.recv(max_bytes)) or self._channel.eof_received:
                 return bytes(chunk)
         except BROKEN as err:
             raise self._lost(err) from err

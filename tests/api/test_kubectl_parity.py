@@ -12,7 +12,7 @@ from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine.events import NullSink
 from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.operations import App
 from tests.api.mixes import ALL, DAEMON, HAND_MADE, MIXES
@@ -100,7 +100,7 @@ def our_verdicts(reader, node, flags, later_s=0.0):
         grace_period_s=None,
         parallel=1,
     )
-    found = judge_pods(reader, node, params, time.time() + later_s)
+    found = classify_pods(reader, node, params, time.time() + later_s)
     evicted = {v.pod.key for v in found.having(PodAction.EVICT)}
     refused = {(v.pod.key, reason.flag) for v in found.having(PodAction.REFUSE) for reason in v.reasons}
     return evicted, refused

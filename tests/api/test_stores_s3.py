@@ -21,7 +21,7 @@ from tests.scenario.maintenance.backup_store.test_stores import BIG, Contract, d
 pytestmark = [pytest.mark.api, pytest.mark.compiled]
 
 #: Long enough for a busy machine, and short enough for a user to wait.
-PATIENCE_S = 60
+RETRY_TIMEOUT_S = 60
 
 
 @pytest.fixture(scope="module")
@@ -119,10 +119,10 @@ def test_an_upload_that_is_interrupted_leaves_neither_object_nor_parts(server, s
         store.put(in_the_middle(source, server, interrupt, goes_on=True), "a.db", digest(BIG * 3))
     killer.join()
 
-    assert time.monotonic() - began < PATIENCE_S
+    assert time.monotonic() - began < RETRY_TIMEOUT_S
     assert there() == []
     # Source: Amazon S3 API, AbortMultipartUpload: a part that is on its way may still arrive.
-    wait_for("the last part to go", lambda: server.half_written() == [], timeout_s=PATIENCE_S, remedy="")
+    wait_for("the last part to go", lambda: server.half_written() == [], timeout_s=RETRY_TIMEOUT_S, remedy="")
 
 
 def in_the_middle(source, server, act, **how):
@@ -210,7 +210,7 @@ def test_refused_connection_is_reported_quickly(cloud, source, tmp_path):
     for said in refused(store, source, tmp_path).values():
         assert "connect to http://127.0.0.1:9" in said
 
-    assert time.monotonic() - began < PATIENCE_S
+    assert time.monotonic() - began < RETRY_TIMEOUT_S
 
 
 def test_unknown_host_name_is_reported(cloud, source, tmp_path):
@@ -230,7 +230,7 @@ def test_silent_server_times_out_within_a_minute(cloud, source, tmp_path):
         (said,) = refused(store, source, tmp_path, only=("put",)).values()
 
     assert "timed out" in said
-    assert time.monotonic() - began < PATIENCE_S
+    assert time.monotonic() - began < RETRY_TIMEOUT_S
 
 
 def test_a_server_that_goes_down_in_the_middle_of_an_upload_is_reported_soon(tmp_path, cloud, source):
@@ -241,7 +241,7 @@ def test_a_server_that_goes_down_in_the_middle_of_an_upload_is_reported_soon(tmp
         with pytest.raises(StoreError, match=f"a.db: .*{server.endpoint}"):
             store.put(in_the_middle(source, server, server.stop), "a.db", digest(BIG * 3))
 
-    assert time.monotonic() - began < PATIENCE_S
+    assert time.monotonic() - began < RETRY_TIMEOUT_S
     assert not (bucket / "p" / "a.db").exists()
 
 

@@ -19,7 +19,7 @@ from tests.fakes.records import FakeRecords
 from tests.fakes.time import FakeClock
 
 #: Long enough for a real cluster on a busy machine.
-PATIENCE_S = 120.0
+RETRY_TIMEOUT_S = 120.0
 
 
 class Harness(Protocol):
@@ -136,10 +136,10 @@ def first(changes, wanted):
     """The first of `changes` that is wanted. Fails the test after PATIENCE_S."""
     with Workers(1) as workers:
         workers.submit("first", lambda: next(change for change in changes if wanted(change)))
-        found = workers.take(PATIENCE_S)
+        found = workers.take(RETRY_TIMEOUT_S)
     if isinstance(found, TaskFailed):
         raise found.error
-    assert found is not None, f"no such change came in {PATIENCE_S:g} s"
+    assert found is not None, f"no such change came in {RETRY_TIMEOUT_S:g} s"
     return found
 
 
@@ -243,7 +243,7 @@ class FakeHarness:
         self.leases.later(0.5, change)
 
     def until(self, what, condition):
-        end = self.clock.now() + PATIENCE_S
+        end = self.clock.now() + RETRY_TIMEOUT_S
         while not (found := condition()):
             assert self.clock.now() < end, f"waited in vain for {what}"
             self.cluster.pass_time(0.05)

@@ -23,10 +23,15 @@ class HereAsRoot(LocalTransport):
         return super().execute([me if word == "root:root" else word for word in argv], **how)
 
 
-def machine(transport, *, name="node-1", secrets=None, patience_s=0.0, clock=None, uses_sudo=True):
+def machine(transport, *, name="node-1", secrets=None, retry_timeout_s=0.0, clock=None, uses_sudo=True):
     """A host over a transport."""
     return Machine(
-        name, transport, secrets or Secrets(), clock or SystemClock(), patience_s=patience_s, uses_sudo=uses_sudo
+        name,
+        transport,
+        secrets or Secrets(),
+        clock or SystemClock(),
+        retry_timeout_s=retry_timeout_s,
+        uses_sudo=uses_sudo,
     )
 
 

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from orchestrator.kube.session import connect
 
 #: Nothing waits longer than this for something that a test promised.
-PATIENCE_S = 120.0
+RETRY_TIMEOUT_S = 120.0
 
 
 @dataclass(frozen=True)
@@ -181,7 +181,7 @@ class ApiServer:
             return len([r for r in self.requests if (r.method, r.path) == (method, path)]) >= count
 
         with self._lock:
-            assert self._lock.wait_for(there, PATIENCE_S), f"no {method} {path}"
+            assert self._lock.wait_for(there, RETRY_TIMEOUT_S), f"no {method} {path}"
 
     def _reply(self, request):
         with self._lock:

@@ -1,7 +1,7 @@
 """systemd services, as hosts report them and as plans store them."""
 
 from orchestrator.cluster.facts.services import SystemdService
-from orchestrator.commands.upgrade.services.facts import HostProgram, PlacedService
+from orchestrator.commands.upgrade.services.facts import HostProgram, HostService
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
 
@@ -31,7 +31,7 @@ def placed(host, component, version="", *, kept=(), program=None, tools=None, **
     known = {"installed": at, "running": at, "pid": 7, "flags": {"name": host}, "state": "inactive (dead)"} | facts
     known.setdefault("next_flags", known["flags"])
     there = HostProgram(path, at, tuple(map(parse, kept)), **(program or {}))
-    return PlacedService(host, SystemdService(component, f"{component}.service", path, **known), there, tools or {})
+    return HostService(host, SystemdService(component, f"{component}.service", path, **known), there, tools or {})
 
 
 def members(*names, version="3.5.26", leader=1, down=(), **more):

@@ -156,7 +156,7 @@ class SimulatedApp(App):
     def writer(self):
         writer = self._connected(self._site.writer(self._life))
         if self._simulation.object_server:
-            writer.objects = partial(ApiObjects, self.session, self.clock, self.sink, patience_s=1.0)
+            writer.objects = partial(ApiObjects, self.session, self.clock, self.sink, retry_timeout_s=1.0)
         return writer
 
     def _connected(self, client):

@@ -51,7 +51,7 @@ from tests.fakes.site_probes import SiteProbes
 from tests.fakes.site_rules import Rules
 
 #: How long the real adapters retry an API server, and a host.
-API_PATIENCE_S, HOST_PATIENCE_S = 60.0, 30.0
+API_PATIENCE_S, HOST_RETRY_TIMEOUT_S = 60.0, 30.0
 #: Short commands on hosts, as effects.
 SHORT = {_SAVE: "save", _COLLECT: "collect", SET_REPOSITORY: "move"}
 _ON_A_NODE = re.compile(r"([a-z][a-z0-9-]*):(/[^/].*)")
@@ -412,7 +412,7 @@ class FakeSiteView(FakeView):
     def job_status(self, node, errand):
         self._life.check()
         machine = self._machine(node)
-        self._site.wait_for_host(machine, self._site.clock.wall() + HOST_PATIENCE_S)
+        self._site.wait_for_host(machine, self._site.clock.wall() + HOST_RETRY_TIMEOUT_S)
         with self._site.lock:
             found = machine.errands.get((errand.plan, errand.step))
             return JobStatus(found.state, found.rc if found.state == "ended" else -1) if found else JobStatus("absent")
@@ -667,7 +667,7 @@ class FakeHost:
         """Nothing else happens in the meantime."""
         self._life.check()
         with self._site.lock:
-            self._site.wait_for_host(self.machine, self._site.clock.wall() + HOST_PATIENCE_S)
+            self._site.wait_for_host(self.machine, self._site.clock.wall() + HOST_RETRY_TIMEOUT_S)
             yield
 
 
@@ -749,4 +749,4 @@ class FakeStore:
     def _reach(self):
         self._life.check()
         if self._machine:
-            self._site.wait_for_host(self._machine, self._site.clock.wall() + HOST_PATIENCE_S)
+            self._site.wait_for_host(self._machine, self._site.clock.wall() + HOST_RETRY_TIMEOUT_S)

@@ -59,7 +59,7 @@ class ProbesOnHost(HostPart):
     def answers(self):
         return {PAUSE_IMAGE: lambda _runtime: "@@image\n pause:3.10\n", TRY_NETWORK: self._try_network}
 
-    def _try_network(self, _uid, _patience_s, *words):
+    def _try_network(self, _uid, _retry_timeout_s, *words):
         errors = (self._error(kind, address) for kind, address in zip(words[::3], words[1::3], strict=True))
         return "".join(f"@@request {number}\n {error}\n" for number, error in enumerate(errors))
 

@@ -265,7 +265,7 @@ class Desk:
         try:
             work()
         except OrchestratorError as err:
-            if self.world.read(run).previous:
+            if self.world.read(run).history:
                 err.run = run
             raise
 

@@ -38,15 +38,15 @@ class Reading:
     def __getattr__(self, name):
         return getattr(self._file, name)
 
-    def read(self, most_bytes):
+    def read(self, max_bytes):
         source = self._source
         if source.act and self._file.tell() >= source.after_bytes:
             act, source.act = source.act, None
             wait_for("the copy to begin", source.arrived, timeout_s=LONG_S, pause_s=0.01, remedy="")
             act()
-        piece = self._file.read(most_bytes)
+        piece = self._file.read(max_bytes)
         if not piece and source.rounds:
             source.rounds -= 1
             self._file.seek(0)
-            piece = self._file.read(most_bytes)
+            piece = self._file.read(max_bytes)
         return piece

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from orchestrator.engine.actions import RunOnce, StepContext
-from orchestrator.engine.plan import Done, Plan
+from orchestrator.engine.plan import Done, History, Plan
 from tests.fakes.crash import Life
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld
@@ -18,7 +18,7 @@ class Stage:
 
     Attributes:
         plan: Defaults to an upgrade plan.
-        previous: The journal's contents.
+        history: The journal's contents.
         life: The process. Replacing it simulates a new process, whose actions have no state.
     """
 
@@ -28,7 +28,7 @@ class Stage:
     more: str = ""
     to: str = "1.37.2"
     request: dict = field(default_factory=dict)
-    previous: dict = field(default_factory=dict)
+    history: dict = field(default_factory=dict)
     plan: Plan | None = None
 
     def __post_init__(self):
@@ -52,11 +52,11 @@ class Stage:
         return self.doing.probe(self.world.site.reader(), self.step)
 
     def decide(self):
-        return self.doing.decide(self.facts(), self.step, self.previous)
+        return self.doing.decide(self.facts(), self.step, History(self.history))
 
     def apply(self):
         facts = self.facts()
-        self.previous.setdefault(self.step.id, stored(facts))
+        self.history.setdefault(self.step.id, stored(facts))
         clock = self.world.clock
         applying = StepContext(
             "run-1",
@@ -65,7 +65,7 @@ class Stage:
             clock,
             lambda name, **fields: self.events.append((name, fields)),
             lambda: None,
-            self.previous[self.step.id],
+            self.history[self.step.id],
         )
         self.doing.apply(self.writer, self.step, facts, applying)
         if isinstance(self.doing, RunOnce):

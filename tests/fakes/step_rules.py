@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, Wait
-from orchestrator.engine.plan import Needed
+from orchestrator.engine.plan import History, Needed
 
 _WRITING = set(dir(ClusterWriter)) - set(dir(ClusterReader))
 
@@ -46,7 +46,7 @@ class CheckedActions(Mapping):
                     idle_steps.add(step.id)
 
             def decide(self, facts, step, previous):
-                decision = super().decide(facts, step, previous)
+                decision = super().decide(facts, step, History(previous))
                 if step.id in idle_steps and isinstance(decision, Needed) and not decision.again:
                     stalled.add(self.name)
                 return decision

@@ -6,7 +6,7 @@ import typing
 import msgspec
 
 from orchestrator.engine.actions import action_types
-from orchestrator.engine.plan import Step
+from orchestrator.engine.plan import History, Step
 
 KINDS = {name: action.Params for name, action in action_types().items()}
 
@@ -36,7 +36,7 @@ def annotation_of(action_type, method, name):
 
 
 def decision_of(action, facts, step, previous):
-    return action.decide(facts_for(action, facts), step, previous)
+    return action.decide(facts_for(action, facts), step, History(previous))
 
 
 def stored(facts):

@@ -6,6 +6,7 @@ from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import Completed
+from orchestrator.engine.plan import History
 from orchestrator.maintenance.host_updates.facts import select
 from orchestrator.maintenance.host_updates.package_steps import read_updates
 from tests.fakes.steps import step, stored
@@ -45,11 +46,11 @@ def apply(node, action, updates=(), before=None, **params):
         params["updates"] = tuple(updates)
     kind = step(action.name, "n", **params)
     now = action.probe(node, kind)
-    first = action.decide(now, kind, {kind.id: before} if before else {})
+    first = action.decide(now, kind, History({kind.id: before} if before else {}))
     context = StepContext("r", kind, None, SystemClock(), lambda *_, **__: None, lambda: None, before=before or {})
     action.apply(node, kind, now, context)
     before = before or stored(now)
-    return first, action.decide(action.probe(node, kind), kind, {kind.id: before}), before
+    return first, action.decide(action.probe(node, kind), kind, History({kind.id: before})), before
 
 
 def chosen(node, *selection):

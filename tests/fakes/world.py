@@ -100,7 +100,7 @@ class World:
         life = life or Life()
         known = self.read(run)
         with Journal.open(self.place(run), self.clock.wall, life.write) as record:
-            plan = plan_undo(run, known.plan, known.previous)
+            plan = plan_undo(run, known.plan, known.history)
             if any(not isinstance(p.decision, runner.Done) for p in self.preview(plan)):
                 self.start(plan, run=by, life=life, **how)
             record.mark("released")

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.sshd
 
 @pytest.fixture
 def host(config):
-    made = as_oneself(config, patience_s=5.0)
+    made = as_oneself(config, retry_timeout_s=5.0)
     yield made
     made.close()
 

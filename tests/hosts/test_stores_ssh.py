@@ -192,7 +192,7 @@ def in_the_middle(large, place, act, **how):
 
 
 def test_a_connection_that_is_cut_in_the_middle_is_made_again(opened, vault, place, large, there):
-    store = opened(vault, patience_s=20.0)
+    store = opened(vault, retry_timeout_s=20.0)
     cuts, before = [], set(vault.sessions())  # those of tests before have not ended yet
     store.names()
     ours = set(vault.sessions()) - before
@@ -220,7 +220,7 @@ def test_a_connection_that_stays_down_is_the_hosts_error_and_leaves_what_tidy_fi
         with pytest.raises(HostUnreachable, match="vault"):
             store.put(in_the_middle(large, place, cut), "a.db", digest(LARGE))
         server.start()
-        store = opened(server, patience_s=20.0)  # a refused connection is followed by a pause
+        store = opened(server, retry_timeout_s=20.0)  # a refused connection is followed by a pause
 
         assert store.get_bytes("a.db") == b"old"
         assert len(store.tidy(0, 9e9)) == 1

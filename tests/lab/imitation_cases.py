@@ -13,7 +13,7 @@ from lab.like import kind
 from lab.upgrades import application
 from orchestrator.compression import import_zstd
 from tests.lab.real import until
-from tests.lab.upgrading import COMPONENTS, NEW, PATIENCE_S
+from tests.lab.upgrading import COMPONENTS, NEW, RETRY_TIMEOUT_S
 
 REFUSED = 20
 REPLICAS = 2
@@ -42,7 +42,7 @@ def run(site, *words):
     """The JSON result of a command that succeeds. A refusal must have changed nothing; other errors fail the test."""
     before = state_of(site)
     process = site.command.start(*words, "-o", "json")
-    process.wait(PATIENCE_S)
+    process.wait(RETRY_TIMEOUT_S)
     stdout = (site.command.home / "stdout").read_text()
     output = f"{' '.join(words)}: exit code {process.returncode}\n{stdout}\n{site.command.stderr}"
     if process.returncode == REFUSED:

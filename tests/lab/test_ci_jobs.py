@@ -15,7 +15,7 @@ from lab.processes import run
 from lab.state import Shape
 from tests.lab.imitating import imitation, machine_with_kind
 from tests.lab.real import ROOT
-from tests.lab.upgrading import NEW, PATIENCE_S
+from tests.lab.upgrading import NEW, RETRY_TIMEOUT_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 PAGE = (ROOT / "docs" / "how-to/ci.md").read_text()
@@ -68,7 +68,7 @@ def run_job(commands, checkout, binaries, variables):
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 text=True,
-                timeout=2 * PATIENCE_S,
+                timeout=2 * RETRY_TIMEOUT_S,
                 check=False,
             )
             assert done.returncode == 0, f"{command}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"

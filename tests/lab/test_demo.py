@@ -12,7 +12,7 @@ from lab.demo.places import Place
 from lab.demo.story import Story
 from lab.errors import LabError
 from tests.lab.real import NAME, WORKER, WORKER2, lab
-from tests.lab.upgrading import PATIENCE_S
+from tests.lab.upgrading import RETRY_TIMEOUT_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -80,7 +80,7 @@ def test_demo_ends_with_an_upgrade_and_can_run_again_on_the_same_cluster():
     cluster.down(places.NAME)
 
     try:
-        first = lab("demo-upgrade", "--on", "lab", "--yes", timeout_s=PATIENCE_S).stdout.decode()
+        first = lab("demo-upgrade", "--on", "lab", "--yes", timeout_s=RETRY_TIMEOUT_S).stdout.decode()
         second = lab("demo-upgrade").stdout.decode()
         stays = state.load(places.NAME)
     finally:
@@ -154,7 +154,7 @@ PUBLISHED = {
 
 def test_docker_and_a_published_node_image_are_enough(docker_alone):
     told = lab(
-        "demo-upgrade", "--image", IMAGE, "--to", NEWER_IMAGE, env=docker_alone, timeout_s=PATIENCE_S
+        "demo-upgrade", "--image", IMAGE, "--to", NEWER_IMAGE, env=docker_alone, timeout_s=RETRY_TIMEOUT_S
     ).stdout.decode()
 
     assert told.count("$ orchestrator") == 9

@@ -14,8 +14,8 @@ from tests.lab.upgrading import (
     COMPONENTS,
     NEW,
     OLD,
-    PATIENCE_S,
     RESUME,
+    RETRY_TIMEOUT_S,
     machine,
     own_cluster,
     unharmed,
@@ -71,7 +71,7 @@ def test_worker_is_upgraded_after_its_control_plane(tmp_path):
         site.real.ssh(worker, f"sed -i s/v1.34/v1.33/ {REPOSITORY} && {older} && systemctl restart kubelet")
         until("the old kubelet", lambda: site.kubelets()[worker][0] == f"v{OLD}")
 
-        site.command("upgrade", "apply", "--to", NEW, worker, "--yes", "--ssh", timeout_s=PATIENCE_S)
+        site.command("upgrade", "apply", "--to", NEW, worker, "--yes", "--ssh", timeout_s=RETRY_TIMEOUT_S)
 
         assert look(site, worker) == at(NEW)
         assert site.kubelets()[worker] == (f"v{NEW}", False)
@@ -99,10 +99,10 @@ class TestOneClusterThroughItsLife:
             command("undo", "last", timeout_s=300)
             released = real.ssh(new, BARE)
 
-            command(*add, timeout_s=PATIENCE_S)
+            command(*add, timeout_s=RETRY_TIMEOUT_S)
             joined, ready = look(site, new), real.ready(new)
             runtime = real.ssh(new, "rpm -q --qf %{NAME} -f /usr/bin/containerd")
-            command("node", "remove", new, "--yes", timeout_s=PATIENCE_S)
+            command("node", "remove", new, "--yes", timeout_s=RETRY_TIMEOUT_S)
 
             assert released == before
             assert (joined, ready, runtime) == (at(FROM), "True", "containerd.io")
@@ -111,11 +111,11 @@ class TestOneClusterThroughItsLife:
 
     def test_a_control_plane_is_upgraded_and_rolled_back(self, site):
         with watched(site, by=site.workers[0]) as (client, _):
-            site.command(*APPLY, site.plane, timeout_s=PATIENCE_S)
+            site.command(*APPLY, site.plane, timeout_s=RETRY_TIMEOUT_S)
             upgraded = look(site, site.plane)
             # Data that go back take the run's own lease with them: it may have to resume.
             for words in (("upgrade", "rollback", site.plane, "--yes"), *[RESUME] * 3):
-                code = site.command.start(*words).wait(PATIENCE_S)
+                code = site.command.start(*words).wait(RETRY_TIMEOUT_S)
                 progress.say(f"exit code {code}: {site.command.stderr[-600:]}")
                 if code not in (12, 21):
                     break
@@ -135,7 +135,7 @@ class TestOneClusterThroughItsLife:
                 command, process := command.start(*RESUME), "kubelet.upgrade", but=[site.plane], timeout_s=900
             )
             kill(process)
-            command(*RESUME, timeout_s=PATIENCE_S)
+            command(*RESUME, timeout_s=RETRY_TIMEOUT_S)
             unharmed(client, watch)
 
         assert {node: look(site, node) for node in site.nodes} == {node: at(TO) for node in site.nodes}
@@ -146,7 +146,7 @@ class TestOneClusterThroughItsLife:
         worker = site.workers[0]
         boot = site.real.node(worker)["status"]["nodeInfo"]["bootID"]
         with watched(site) as (client, watch):
-            site.command("os-upgrade", worker, "--yes", timeout_s=PATIENCE_S)
+            site.command("os-upgrade", worker, "--yes", timeout_s=RETRY_TIMEOUT_S)
             unharmed(client, watch)
 
         installed = site.real.ssh(worker, "rpm -q --qf '%{VERSION}-%{RELEASE} ' kernel lab-security containerd.io")
@@ -175,7 +175,7 @@ def test_machine_gets_unpackaged_binaries_is_reverted_and_then_replaces_a_worker
         released = real.ssh(new, BARE)
 
         replace = ("--strategy", "replace", "--machines", new, *(files if packages == "none" else ()))
-        command("upgrade", "apply", "--to", NEW, *replace, *ACCEPTED, "--yes", timeout_s=2 * PATIENCE_S)
+        command("upgrade", "apply", "--to", NEW, *replace, *ACCEPTED, "--yes", timeout_s=2 * RETRY_TIMEOUT_S)
 
         assert (joined, released) == (f"v{OLD}", before)
         assert site.kubelets() == dict.fromkeys((site.plane, new), (f"v{NEW}", False))

@@ -10,7 +10,7 @@ from tests.api.command import Command
 from tests.lab.real import CONTROL_PLANE, ETCD, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-PATIENCE_S = 900
+RETRY_TIMEOUT_S = 900
 STOP_BY_HAND = """
 mkdir -p /root/stopped
 mv /etc/kubernetes/manifests/*.yaml /root/stopped/
@@ -31,7 +31,7 @@ def test_encrypted_backup_is_complete_with_the_published_image(real, orchestrato
     key.touch(mode=0o600)
     key.write_text(f"{identity}\n")
 
-    backup = orchestrator("etcd", "backup", "--recipient", str(identity.to_public()), timeout_s=PATIENCE_S)
+    backup = orchestrator("etcd", "backup", "--recipient", str(identity.to_public()), timeout_s=RETRY_TIMEOUT_S)
 
     assert "etcdutl" not in backup.stderr
     [copy] = orchestrator.json("etcd", "verify", "last", "-i", str(key))["copies"]
@@ -40,18 +40,18 @@ def test_encrypted_backup_is_complete_with_the_published_image(real, orchestrato
 
 def test_restore_starts_a_control_plane_whose_manifests_were_moved_away(real, place, orchestrator):
     place.kubectl("create", "configmap", "kept")
-    backup = orchestrator("etcd", "backup", "--to", f"{CONTROL_PLANE}:/opt/stopped.db", timeout_s=PATIENCE_S)
+    backup = orchestrator("etcd", "backup", "--to", f"{CONTROL_PLANE}:/opt/stopped.db", timeout_s=RETRY_TIMEOUT_S)
     _, *restore = shlex.split(backup.stdout.rpartition("Restore:")[2])
     place.kubectl("delete", "configmap", "kept")
     real.ssh(CONTROL_PLANE, STOP_BY_HAND)
     until("the control plane to stop", lambda: not real.ssh(CONTROL_PLANE, "pidof etcd kube-apiserver || true").strip())
 
-    result = orchestrator(*restore, "--yes", timeout_s=PATIENCE_S)
+    result = orchestrator(*restore, "--yes", timeout_s=RETRY_TIMEOUT_S)
 
     assert "no record" not in result.stderr
     assert place.read("configmap", "kept")
     assert real.ssh(CONTROL_PLANE, "ls /root/stopped").strip() == ""
     cleanup = ["etcd", "cleanup", *shlex.split(result.stdout.partition("orchestrator etcd cleanup")[2].splitlines()[0])]
     assert f"/var/lib/etcd.before-{cleanup[2]}" in result.stdout
-    orchestrator(*cleanup, "--yes", timeout_s=PATIENCE_S)
+    orchestrator(*cleanup, "--yes", timeout_s=RETRY_TIMEOUT_S)
     real.ssh(CONTROL_PLANE, "rm -r /root/stopped /opt/stopped.db /opt/stopped.json")

@@ -17,7 +17,7 @@ from lab.upgrades.askers import ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab import certifying
 from tests.lab.real import Place, lab, pod, serving, until
-from tests.lab.upgrading import COMPONENTS, NEW, OLD, PATIENCE_S, as_wanted, machine, own_cluster
+from tests.lab.upgrading import COMPONENTS, NEW, OLD, RETRY_TIMEOUT_S, as_wanted, machine, own_cluster
 
 pytestmark = pytest.mark.lab
 SNAPSHOT = "/opt/snapshot-pre-boot.db"
@@ -145,7 +145,7 @@ class TestOneCluster:
         site.access.ssh(site.plane, f"mv {API_SERVER} /root/")
         until("the API server to stop", lambda: not site.access.ssh(site.plane, "pidof kube-apiserver || true"))
 
-        site.command("etcd", "restore", f"{site.plane}:{SNAPSHOT}", "--yes", timeout_s=PATIENCE_S)
+        site.command("etcd", "restore", f"{site.plane}:{SNAPSHOT}", "--yes", timeout_s=RETRY_TIMEOUT_S)
 
         assert application_objects(site) == lost
         wait_until_the_application_serves(site)
@@ -154,7 +154,7 @@ class TestOneCluster:
         left_by_the_restore = {node: site.host(node)["left"] for node in site.nodes}
 
         with ServiceClient(site.access, site.app) as client, BudgetWatch(site.access) as watch:
-            site.command("upgrade", "apply", "--to", "1.34", "--yes", timeout_s=2 * PATIENCE_S)
+            site.command("upgrade", "apply", "--to", "1.34", "--yes", timeout_s=2 * RETRY_TIMEOUT_S)
             answers, watched = client.stop(), watch.stop()
 
         assert answers.asked > 100

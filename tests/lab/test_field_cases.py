@@ -14,7 +14,7 @@ from lab.upgrades.access import Access
 from orchestrator.kube.failures import RENEWAL
 from tests.api.command import PROGRAM, Command
 from tests.lab.real import WORKER, WORKER2, deployment, lab, serving, until
-from tests.lab.upgrading import APPLY, PATIENCE_S, Site, own_cluster
+from tests.lab.upgrading import APPLY, RETRY_TIMEOUT_S, Site, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 #: Without the acceptance that it asks for, the plan always ends with exit code 20.
@@ -168,7 +168,7 @@ def test_machine_that_returns_while_its_pods_move_is_reported_until_it_is_back_i
     losing = run.start("node", "lost", WORKER2, "--fenced", "--yes", "--ssh")
     until("its pods to move", lambda: OUT_OF_SERVICE in taints(real, WORKER2) or losing.poll() is not None)
     lab("power", WORKER2, "on")
-    code = losing.wait(PATIENCE_S)
+    code = losing.wait(RETRY_TIMEOUT_S)
     real.until_ready(WORKER2)
 
     seen = run("status", "--check", "--ssh", code=20)
@@ -303,10 +303,10 @@ def test_learner_that_never_started_blocks_no_reboot_or_upgrade_and_its_remedy_r
         etcdctl(site, "member", "add", "lost", "--learner", f"--peer-urls={LOST}")
         before = site.real.boot_id(site.plane)
 
-        run("reboot", site.plane, "--yes", "--ssh", timeout_s=PATIENCE_S)
+        run("reboot", site.plane, "--yes", "--ssh", timeout_s=RETRY_TIMEOUT_S)
         booted = site.real.boot_id(site.plane)
         [reported] = findings(run, "EtcdHealth")
-        run(*APPLY, "--accept", "EtcdHealth", "--nodes", site.plane, timeout_s=PATIENCE_S)
+        run(*APPLY, "--accept", "EtcdHealth", "--nodes", site.plane, timeout_s=RETRY_TIMEOUT_S)
         listed = etcdctl(site, "member", "list")
         paste(site, reported["remedy"].splitlines()[-1])
 

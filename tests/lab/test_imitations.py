@@ -11,7 +11,7 @@ from tests.lab import imitation_cases
 from tests.lab.imitating import imitation, machine_with_kind
 from tests.lab.imitation_cases import CASES, REFUSED, RefusedUpFrontError
 from tests.lab.imitation_traits import TRAITS
-from tests.lab.upgrading import NEW, PATIENCE_S
+from tests.lab.upgrading import NEW, RETRY_TIMEOUT_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -78,7 +78,7 @@ def test_rehearsal_upgrades_a_copy_of_the_cluster(shared, tmp_path):
     with machine_with_kind(tmp_path) as command:
         source = ("--saved", str(shared.saved), "--packages", aptsite.url("{minor}"))
         words = ("rehearse", "upgrade", "--to", NEW, *source, "-o", "json")
-        done = command(*words, code=REFUSED if refusal else 0, timeout_s=2 * PATIENCE_S)
+        done = command(*words, code=REFUSED if refusal else 0, timeout_s=2 * RETRY_TIMEOUT_S)
 
     if refusal:
         assert refusal.evidence in done.stderr

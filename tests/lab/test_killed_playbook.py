@@ -6,7 +6,7 @@ import pytest
 
 from lab.state import Shape
 from tests.lab.real import until
-from tests.lab.upgrading import NEW, PATIENCE_S, as_wanted, own_cluster
+from tests.lab.upgrading import NEW, RETRY_TIMEOUT_S, as_wanted, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 #: A word of the command that is killed, and what it says then.
@@ -39,11 +39,11 @@ def test_maintenance_killed_in_each_step_reaches_the_new_version(tmp_path):
                 assert playing.poll() is None, site.command.stderr
                 return any(word in each for each in commands(playing.pid).values()) and told in site.command.stderr
 
-            until(f"the {word}", under_way, PATIENCE_S)
+            until(f"the {word}", under_way, RETRY_TIMEOUT_S)
             playing.kill()  # its command ends with it
             playing.wait()
             words = ("resume", "last")
-        site.command("resume", "last", timeout_s=PATIENCE_S)
+        site.command("resume", "last", timeout_s=RETRY_TIMEOUT_S)
 
         assert {node: site.host(node) for node in site.nodes} == dict.fromkeys(site.nodes, as_wanted())
     assert len(list((tmp_path / "backups").glob("*.json"))) >= 2

@@ -24,12 +24,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
 def by_container(cluster):
     engine = docker.current()
-    return machine(ContainerTransport(WORKER, env=engine.env()), name=WORKER, patience_s=10.0)
+    return machine(ContainerTransport(WORKER, env=engine.env()), name=WORKER, retry_timeout_s=10.0)
 
 
 def by_ssh(cluster):
     route = SshConfig(ssh.config(cluster), None).route(WORKER)
-    return machine(SshTransport(route, ConnectionPool(Keyring(Secrets()))), name=WORKER, patience_s=10.0)
+    return machine(SshTransport(route, ConnectionPool(Keyring(Secrets()))), name=WORKER, retry_timeout_s=10.0)
 
 
 @pytest.fixture(params=[by_container, by_ssh], ids=["container", "ssh"])

@@ -15,7 +15,7 @@ from lab.upgrades import application
 from lab.upgrades.askers import ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab.real import WORKER, WORKER2, lab, pod, serving, until
-from tests.lab.upgrading import PATIENCE_S, PREPARE, RESUME, ended, events, events_in, own_cluster
+from tests.lab.upgrading import PREPARE, RESUME, RETRY_TIMEOUT_S, ended, events, events_in, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 NAME = "os"
@@ -132,10 +132,10 @@ def story(site, tmp_path_factory):
         for asker in askers.values():
             stack.enter_context(asker)
         watch = stack.enter_context(BudgetWatch(site.access))
-        reported.apply = run(*UPGRADE, "--all", timeout_s=PATIENCE_S)
+        reported.apply = run(*UPGRADE, "--all", timeout_s=RETRY_TIMEOUT_S)
         reported.answers, reported.held = {node: asker.stop() for node, asker in askers.items()}, watch.stop()
     reported.after, reported.cordoned = boots(site.real), cordoned(site.real)
-    reported.again = run(*UPGRADE, "--all", timeout_s=PATIENCE_S)
+    reported.again = run(*UPGRADE, "--all", timeout_s=RETRY_TIMEOUT_S)
     site.real.kubectl("uncordon", site.plane)
     return reported
 
@@ -196,10 +196,10 @@ def without_power(site, node, process):
 
 def resumed(operator, process):
     """Resume the run until it is done; a run that waits out the fault needs no help."""
-    codes = [process.wait(PATIENCE_S)]
+    codes = [process.wait(RETRY_TIMEOUT_S)]
     while codes[-1]:
         assert len(codes) < 5, f"{codes}\n{operator.stderr}"
-        codes.append(operator.start(*RESUME).wait(PATIENCE_S))
+        codes.append(operator.start(*RESUME).wait(RETRY_TIMEOUT_S))
     return codes
 
 
@@ -233,7 +233,7 @@ def test_a_worker_that_does_not_come_back_stops_the_run(site, operator):
     stopped = cordoned(site.real), boots(site.real)[second]
     cluster.daemon().run("update", "--restart=unless-stopped", first)
     lab("power", first, "on")
-    operator(*RESUME, timeout_s=PATIENCE_S)
+    operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
 
     assert f"{first} has been unreachable" in said
     assert stopped == ([first], before[second])

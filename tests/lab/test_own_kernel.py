@@ -15,7 +15,7 @@ NAME = "kernel"
 VM = f"{NAME}-vm"
 UPGRADE = ("os-upgrade", VM, "--yes", "--ssh")
 #: Under emulation, a reboot takes minutes.
-PATIENCE_S = 1800
+RETRY_TIMEOUT_S = 1800
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +61,7 @@ def test_the_worker_has_cgroup_v2_and_runs_a_pod_that_other_nodes_reach(site):
 def test_a_reboot_takes_the_worker_out_and_brings_it_back(site, operator):
     boot, before = site.real.boot_id(VM), kernel(site)
 
-    operator("reboot", VM, "--yes", "--ssh", timeout_s=PATIENCE_S)
+    operator("reboot", VM, "--yes", "--ssh", timeout_s=RETRY_TIMEOUT_S)
 
     assert site.real.boot_id(VM) != boot
     assert kernel(site) == before
@@ -73,7 +73,7 @@ def test_a_kernel_that_does_not_fit_into_boot_is_refused_before_the_cordon(site,
     site.real.ssh(VM, "fallocate --length $(($(df --output=avail /boot | tail -n 1) - 1024))K /boot/filler")
 
     try:
-        said = " ".join(operator(*UPGRADE, code=20, timeout_s=PATIENCE_S).stderr.split())
+        said = " ".join(operator(*UPGRADE, code=20, timeout_s=RETRY_TIMEOUT_S).stderr.split())
     finally:
         site.real.ssh(VM, "rm /boot/filler")
 

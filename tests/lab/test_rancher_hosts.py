@@ -16,7 +16,7 @@ from tests.fakes import scripts
 from tests.lab.real import Real, lab, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-PATIENCE_S = 1200
+RETRY_TIMEOUT_S = 1200
 
 
 @contextmanager
@@ -72,7 +72,7 @@ def test_three_servers_of_k3s_keep_their_quorum(tmp_path):
         until("its member", lambda: "true" in real.ssh(third, "curl -s 127.0.0.1:2381/health; true"))
         real.until_ready(*names)
 
-        orchestrator("reboot", "--all", "--yes", timeout_s=PATIENCE_S)
+        orchestrator("reboot", "--all", "--yes", timeout_s=RETRY_TIMEOUT_S)
 
         assert "/srv/k3s/agent/server-ca.crt" in digests
         assert f"NotEnabled ({first})" in would_not_return
@@ -90,7 +90,7 @@ def test_a_server_and_an_agent_of_rke2_are_updated_and_reboot(tmp_path):
         for name in names:
             lab("packages", name, "older")
 
-        said = orchestrator("os-upgrade", "--all", "--yes", timeout_s=PATIENCE_S).stderr
+        said = orchestrator("os-upgrade", "--all", "--yes", timeout_s=RETRY_TIMEOUT_S).stderr
 
         assert "API downtime: " in said
         assert not set(boots(real, names).values()) & set(before.values())

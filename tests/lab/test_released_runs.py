@@ -7,7 +7,7 @@ from lab.installation import RELEASES
 from lab.state import Shape
 from tests.lab import certifying
 from tests.lab.real import lab, until
-from tests.lab.upgrading import COMPONENTS, NEW, OLD, PATIENCE_S, as_wanted, events, own_cluster
+from tests.lab.upgrading import COMPONENTS, NEW, OLD, RETRY_TIMEOUT_S, as_wanted, events, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -36,7 +36,7 @@ def killed_in(site, action, *words, node=None, once=lambda: True):
         steps = (each for each in events(old) if each["event"] == "step.started")
         return [each for each in steps if each["action"] == action and node in (None, each["node"])]
 
-    until(action, lambda: (started() and once()) or process.poll() is not None, PATIENCE_S)
+    until(action, lambda: (started() and once()) or process.poll() is not None, RETRY_TIMEOUT_S)
     assert process.poll() is None, old.stderr
     process.kill()
     process.wait()
@@ -45,7 +45,7 @@ def killed_in(site, action, *words, node=None, once=lambda: True):
 
 def finish(site, command, run):
     """Resume or undo a run with today's program."""
-    site.command(command, run, *(["--yes"] if command == "undo" else []), timeout_s=2 * PATIENCE_S)
+    site.command(command, run, *(["--yes"] if command == "undo" else []), timeout_s=2 * RETRY_TIMEOUT_S)
 
 
 def runs_kubeadm(site, node):
@@ -79,7 +79,7 @@ def test_cluster_stop(site, command):
 
     if command == "resume":
         assert site.real.attempt("get", "nodes", "--request-timeout=5s").returncode != 0
-        site.command("cluster", "start", "--yes", timeout_s=PATIENCE_S)
+        site.command("cluster", "start", "--yes", timeout_s=RETRY_TIMEOUT_S)
     assert_healthy(site)
 
 
@@ -102,7 +102,7 @@ def test_trial(site):
     finish(site, "resume", run)
     assert site.command.json("status")["trial"]["emulated"] == "1.33"
 
-    site.command("upgrade", "rollback", "--yes", timeout_s=PATIENCE_S)
+    site.command("upgrade", "rollback", "--yes", timeout_s=RETRY_TIMEOUT_S)
     assert site.running()["kube-apiserver"] == f"v{OLD}"
     assert_healthy(site)
 

@@ -12,8 +12,8 @@ from tests.lab.upgrading import (
     APPLY,
     NEW,
     OLD,
-    PATIENCE_S,
     RESUME,
+    RETRY_TIMEOUT_S,
     ended,
     machine,
     own_cluster,
@@ -37,7 +37,7 @@ def test_an_upgrade_that_replaces_a_worker_continues_after_each_kill(tmp_path):
         with watched(site) as (client, watch):
             for action in KILLED_IN:
                 process = site.command.start(*words)
-                until_reported(site.command, process, action, timeout_s=PATIENCE_S)
+                until_reported(site.command, process, action, timeout_s=RETRY_TIMEOUT_S)
                 process.kill()
                 process.wait()
                 words = RESUME

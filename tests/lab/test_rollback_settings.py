@@ -11,7 +11,7 @@ from tests.fakes.encryption import IDENTITY, configuration, provider
 from tests.fakes.encryption import NEW as KEY
 from tests.lab.real import until
 from tests.lab.trials import ROLLBACK, TRIAL, undisturbed
-from tests.lab.upgrading import APPLY, NEW, OLD, PATIENCE_S, own_cluster, until_reported
+from tests.lab.upgrading import APPLY, NEW, OLD, RETRY_TIMEOUT_S, own_cluster, until_reported
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 MANIFESTS = "/etc/kubernetes/manifests"
@@ -45,7 +45,7 @@ def wait_for_server(site, flag, *, present=True):
             return False
         return site.real.attempt("get", "--raw", "/readyz").returncode == 0
 
-    until("the API server to restart", restarted, PATIENCE_S)
+    until("the API server to restart", restarted, RETRY_TIMEOUT_S)
 
 
 def encrypt_secrets(site, *more_flags):
@@ -80,8 +80,8 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     undisturbed(site.command, (*TRIAL, "--no-try-data"))
     encrypt_secrets(site, NEW_FLAG)
 
-    undecryptable = site.command(*ROLLBACK, "--old-settings", code=20, timeout_s=PATIENCE_S).stderr
-    unknown = site.command(*ROLLBACK, code=20, timeout_s=PATIENCE_S).stderr
+    undecryptable = site.command(*ROLLBACK, "--old-settings", code=20, timeout_s=RETRY_TIMEOUT_S).stderr
+    unknown = site.command(*ROLLBACK, code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     assert "--accept UndecryptableData" in undecryptable
     assert NEW_FLAG.partition("=")[0] in unknown.partition("does not know")[2]
 
@@ -92,7 +92,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     process.kill()
     process.wait()
     until("the kubelet", lambda: site.access.ssh(site.plane, "systemctl is-active kubelet || true").strip() == "active")
-    site.command("release", "last", "--yes", timeout_s=PATIENCE_S)
+    site.command("release", "last", "--yes", timeout_s=RETRY_TIMEOUT_S)
     assert server_version(site) == f"v{NEW}"
 
     edit(site, "kube-apiserver", lambda _, container: container["command"].remove(NEW_FLAG))
@@ -114,7 +114,7 @@ def test_rollback_onto_older_data_checks_the_keys_and_keeps_etcd_flags(site):
     encrypt_secrets(site)
     write(site, KEYS, configuration(provider("aescbc", k1=KEY)))
 
-    plain_data = site.command(*ROLLBACK, site.plane, code=20, timeout_s=PATIENCE_S).stderr
+    plain_data = site.command(*ROLLBACK, site.plane, code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     write(site, KEYS, configuration(provider("aescbc", k1=KEY), IDENTITY))
     undisturbed(site.command, (*ROLLBACK, site.plane))
 

@@ -22,7 +22,7 @@ from tests.api.command import Command
 from tests.api.fleets import NAMESPACE, PodRunner, secret, states, write_default_settings, write_kubeconfig, write_yaml
 from tests.conftest import control_plane
 from tests.lab.real import Place, on_node, until
-from tests.lab.upgrading import CUT_S, NEW, PATIENCE_S, as_wanted, own_cluster
+from tests.lab.upgrading import CUT_S, NEW, RETRY_TIMEOUT_S, as_wanted, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -54,7 +54,7 @@ def test_job_upgrades_real_nodes_despite_a_kill_and_an_outage_of_the_management_
                 return False
             return site.access.ssh(site.plane, "pgrep -f '[k]ubeadm upgrade apply' || true").strip()
 
-        until("kubeadm to run", kubeadm_runs, PATIENCE_S)
+        until("kubeadm to run", kubeadm_runs, RETRY_TIMEOUT_S)
         pods.runs[0].kill()
         until("the second pod", lambda: len(pods.runs) == 2)
         with pods.paused:
@@ -63,7 +63,7 @@ def test_job_upgrades_real_nodes_despite_a_kill_and_an_outage_of_the_management_
             until("the end of the outage", lambda: time.monotonic() > back_at)
             management.start()
 
-        assert playing.wait(PATIENCE_S) == 0, command.stderr + pods.output()
+        assert playing.wait(RETRY_TIMEOUT_S) == 0, command.stderr + pods.output()
         assert [process.returncode for process in pods.runs] == [-9, 0]
         assert site.kubelets() == dict.fromkeys(site.nodes, (f"v{NEW}", False))
         assert [site.host(node) for node in site.nodes] == [as_wanted()] * 2
@@ -142,7 +142,7 @@ def test_real_pod_resumes_its_run_after_an_eviction(tmp_path):
             assert playing.poll() is None, command.stderr
             return "target | waiting\n" in command.stderr
 
-        until("the second step", is_waiting, PATIENCE_S)
+        until("the second step", is_waiting, RETRY_TIMEOUT_S)
         playing.kill()  # the Job does not depend on it
         playing.wait()
         site.real.kubectl("drain", worker, "--delete-emptydir-data", "--pod-selector=batch.kubernetes.io/job-name")
@@ -226,12 +226,12 @@ def test_real_pod_runs_a_host_command_over_ssh_and_obeys_a_hold(tmp_path):
         playing = command.start(*play)
         until("the note about the Secret", lambda: 'secret "store" not found' in command.stderr)
         jobs.create(secret("store", TOKEN="from-secret"))
-        until("the command on the first host", has_started, PATIENCE_S)
+        until("the command on the first host", has_started, RETRY_TIMEOUT_S)
         command("hold", "--reason", "incident")
         for node in nodes:
             site.access.ssh(node, "touch /root/go")
 
-        assert playing.wait(PATIENCE_S) == 4, command.stderr
+        assert playing.wait(RETRY_TIMEOUT_S) == 4, command.stderr
         [first_pod] = jobs.pods().values()
         assert states(command.json(*play, code=4)) == {"target": "paused"}
         assert (ran(), is_cordoned()) == ([["root"], []], False)

@@ -15,7 +15,7 @@ from lab import debs, network
 from lab.state import Shape
 from tests.api.command import PROGRAM
 from tests.fakes import gnupg
-from tests.lab.upgrading import APPLY, LIST, NEW, OLD, PATIENCE_S, as_wanted, events_in, own_cluster
+from tests.lab.upgrading import APPLY, LIST, NEW, OLD, RETRY_TIMEOUT_S, as_wanted, events_in, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -42,7 +42,7 @@ def on_a_terminal(command, typed, *words):
     os.write(ours, typed)
     done = subprocess.run(
         [PROGRAM, *words], env=command.environ, stdin=theirs, stderr=theirs, stdout=subprocess.PIPE, check=False,
-        timeout=PATIENCE_S,
+        timeout=RETRY_TIMEOUT_S,
     )  # fmt: skip
     shown = os.read(ours, 65536).decode()
     os.close(ours)
@@ -64,15 +64,15 @@ def test_unknown_key_needs_confirmation_and_a_renewed_known_key_does_not(tmp_pat
         )
         for place in places:
             gpg.sign(place, "stranger")
-        refused = site.command(*APPLY, code=20, timeout_s=PATIENCE_S)
+        refused = site.command(*APPLY, code=20, timeout_s=RETRY_TIMEOUT_S)
         code, shown = on_a_terminal(site.command, b"n\n", "upgrade", "apply", "--yes", "--ssh")
         gpg.sign(places[0], "known")  # the older minor keeps the copy that has expired
         gpg.extend("known", "2090-06-01")
         gpg.sign(places[1], "known")
 
-        plan = site.command("upgrade", "plan", "--ssh", timeout_s=PATIENCE_S)
+        plan = site.command("upgrade", "plan", "--ssh", timeout_s=RETRY_TIMEOUT_S)
         planned = site.access.ssh(site.plane, f"base64 -w 0 {KEYRING}")
-        done = site.command(*APPLY, timeout_s=PATIENCE_S)
+        done = site.command(*APPLY, timeout_s=RETRY_TIMEOUT_S)
 
         assert f"--trust-key {gpg.fingerprint('stranger')}" in refused.stderr
         assert (code, "[y/N]" in shown, gpg.fingerprint("known") in shown) == (20, True, True)

@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 PLAN = ("upgrade", "plan", "--try-data", "--ssh")
 APPLY = ("upgrade", "apply", "--yes", "--ssh")
 IMAGE = f"registry.k8s.io/kube-apiserver:v{NEW}"
-PATIENCE_S = 900
+RETRY_TIMEOUT_S = 900
 #: A registry on the node's loopback with the node's own images, which it has only while /run/registry-open exists.
 REGISTRY = r"""
 cat > /run/registry.py << 'PROGRAM'
@@ -69,7 +69,7 @@ def site(tmp_path_factory):
 
 def tried(site, *words, code=0):
     """What the new version said."""
-    done = site.command(*PLAN, *words, "-o", "json", code=code, timeout_s=PATIENCE_S)
+    done = site.command(*PLAN, *words, "-o", "json", code=code, timeout_s=RETRY_TIMEOUT_S)
     assert planted.PASSWORD not in done.stdout + done.stderr
     assert site.access.ssh(site.plane, planted.LEFT) == ""
     [result] = json.loads(done.stdout)["triedData"]
@@ -151,7 +151,7 @@ def test_twenty_planted_objects_are_reported_and_stop_the_upgrade(site):
 
     with planted.planting(site.real, site.plane, objects):
         result = tried(site, code=20)
-        refused = site.command(*APPLY, code=20, timeout_s=PATIENCE_S)
+        refused = site.command(*APPLY, code=20, timeout_s=RETRY_TIMEOUT_S)
         rewritten = site.real.kubectl("get", "ipaddress/198.19.200.7", "ipaddress/2001:db8::7", "-o", "json")
         site.real.kubectl("replace", "-f", "-", stdin=rewritten)
         mended = tried(site, "--accept", "DataUnreadable,DataRefused")
@@ -211,7 +211,7 @@ def test_the_next_check_removes_what_a_killed_script_left(site):
     shell = "$(find /proc/[0-9]*/cwd -maxdepth 0 -lname '*/try-data' 2> /dev/null | cut -d / -f 3 | sort -n | sed 1q)"
     site.access.ssh(site.plane, f"kill -9 {shell}")
 
-    assert process.wait(PATIENCE_S) == 0
+    assert process.wait(RETRY_TIMEOUT_S) == 0
     assert "DataNotTried" in (site.command.home / "stdout").read_text()
     until("its servers to end", lambda: "/cwd" not in site.access.ssh(site.plane, planted.LEFT), 30)
     assert tried(site)["failure"] == ""
@@ -228,7 +228,7 @@ def test_the_image_is_pulled_but_not_by_a_dry_run_and_a_failed_pull_is_a_warning
     try:
         unfetched = tried(site, *accepted)
         site.access.ssh(site.plane, "touch /run/registry-open")
-        dry = site.command(*APPLY, *accepted, "--dry-run", code=3, timeout_s=PATIENCE_S)
+        dry = site.command(*APPLY, *accepted, "--dry-run", code=3, timeout_s=RETRY_TIMEOUT_S)
         images = site.access.ssh(site.plane, "ctr --namespace k8s.io images ls -q")
         fetched = tried(site, *accepted)
     finally:

@@ -7,7 +7,7 @@ from lab.upgrades import application
 from lab.upgrades.access import Access
 from lab.upgrades.askers import ServiceClient
 from tests.lab.real import lab
-from tests.lab.upgrading import APPLY, PATIENCE_S, own_cluster
+from tests.lab.upgrading import APPLY, RETRY_TIMEOUT_S, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -42,9 +42,9 @@ def test_update_or_upgrade_of_all_nodes_causes_no_failed_requests(tmp_path):
 
         with ServiceClient(site.access, app, every_s=0.05) as client:
             updated = site.command(
-                "os-upgrade", *site.workers, "--ssh", "--yes", "--reboot", "always", timeout_s=PATIENCE_S
+                "os-upgrade", *site.workers, "--ssh", "--yes", "--reboot", "always", timeout_s=RETRY_TIMEOUT_S
             )
-            upgraded = site.command(*APPLY, timeout_s=PATIENCE_S)
+            upgraded = site.command(*APPLY, timeout_s=RETRY_TIMEOUT_S)
             answers = client.stop()
 
     assert "reboot" in updated.stderr

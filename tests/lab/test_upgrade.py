@@ -18,7 +18,7 @@ from tests.lab.upgrading import (
     COMPONENTS,
     NEW,
     OLD,
-    PATIENCE_S,
+    RETRY_TIMEOUT_S,
     as_wanted,
     events_in,
     own_cluster,
@@ -43,7 +43,7 @@ def story(tmp_path_factory):
         told.planned = {node: site.host(node) for node in site.nodes}, site.kubelets()
         with ServiceClient(site.access, told.app) as client, BudgetWatch(site.access) as watch:
             began = time.monotonic()
-            told.apply = run(*APPLY, timeout_s=PATIENCE_S)
+            told.apply = run(*APPLY, timeout_s=RETRY_TIMEOUT_S)
             told.took_s = since(began)
             told.answers, told.held = client.stop(), watch.stop()
         progress.say(f"{told.took_s} s; application: {told.answers}; nodes out of service: {out(told)}")

@@ -25,10 +25,10 @@ from tests.lab.upgrading import (
     LIST,
     NEW,
     OLD,
-    PATIENCE_S,
     PREPARE,
     RESET,
     RESUME,
+    RETRY_TIMEOUT_S,
     as_wanted,
     cut,
     ended,
@@ -75,7 +75,7 @@ def roll_back(command, plane):
     words, said = (*ROLLBACK, plane, "--yes", "--ssh"), []
     while len(said) < 5:
         process = command.start(*words)
-        process.wait(PATIENCE_S)
+        process.wait(RETRY_TIMEOUT_S)
         said.append(f"exit code {process.returncode}: {command.stderr[-600:]}")
         progress.say(said[-1])
         if process.returncode == 0:
@@ -100,7 +100,7 @@ def old_plane(site):
 @pytest.fixture
 def new_plane(site):
     if site.running()["kube-apiserver"] != f"v{NEW}":
-        site.command(*APPLY, "--nodes", site.plane, timeout_s=PATIENCE_S)
+        site.command(*APPLY, "--nodes", site.plane, timeout_s=RETRY_TIMEOUT_S)
     return site.plane
 
 
@@ -108,7 +108,7 @@ def new_plane(site):
 def once_upgraded(site):
     """A control plane that has been upgraded, and may have gone back."""
     if not site.access.ssh(site.plane, "ls -d /etc/kubernetes/tmp/kubeadm-backup-manifests-* 2> /dev/null || true"):
-        site.command(*APPLY, "--nodes", site.plane, timeout_s=PATIENCE_S)
+        site.command(*APPLY, "--nodes", site.plane, timeout_s=RETRY_TIMEOUT_S)
 
 
 @pytest.fixture
@@ -188,7 +188,7 @@ def until_at_work(command, process, *, after_wave):
         reported = any(each["event"] == "wave.started" and each["wave"] > after_wave for each in events(command))
         return reported or process.poll() is not None
 
-    until(f"a wave after {after_wave}", so, PATIENCE_S)
+    until(f"a wave after {after_wave}", so, RETRY_TIMEOUT_S)
 
 
 def killed_again_and_again(command):
@@ -203,7 +203,7 @@ def killed_again_and_again(command):
         until_at_work(command, process, after_wave=CONTROL_PLANE_WAVE if on_workers else 0)
         pause_s = round(chance.uniform(0.5, LONGEST_ON_WORKERS_S if on_workers else LONGEST_S), 1)
         try:
-            process.wait(pause_s if len(moments) < KILLS else PATIENCE_S)
+            process.wait(pause_s if len(moments) < KILLS else RETRY_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
@@ -245,7 +245,7 @@ def test_upgrade_killed_at_random_finishes_without_repeating_work(tmp_path):
 def test_failed_kubeadm_reports_the_state_and_can_be_resumed(site, old_plane, operator):
     only, tmp = ("--nodes", old_plane), "/etc/kubernetes/tmp"
     site.access.ssh(old_plane, f"if [ -e {tmp} ]; then mv {tmp} {tmp}.kept; fi; : > {tmp}")
-    refused = operator(*APPLY, *only, code=11, timeout_s=PATIENCE_S).stderr
+    refused = operator(*APPLY, *only, code=11, timeout_s=RETRY_TIMEOUT_S).stderr
     site.access.ssh(old_plane, f"rm {tmp}; if [ -e {tmp}.kept ]; then mv {tmp}.kept {tmp}; fi")
 
     process = operator.start(*RESUME)
@@ -253,7 +253,7 @@ def test_failed_kubeadm_reports_the_state_and_can_be_resumed(site, old_plane, op
     site.access.ssh(old_plane, "pkill -KILL -x kubeadm")
     killed = ended(operator, process, code=11)
     site.real.until_served(300)
-    done = operator(*RESUME, timeout_s=PATIENCE_S)
+    done = operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
 
     progress.say(f"without its directory: {refused[-1500:]}\nkilled: {killed[-1500:]}\n{done.stdout}")
     assert ["etcd.yaml" in said for said in (refused, killed)] == [False, True]
@@ -274,7 +274,7 @@ def test_kubeadms_own_rollback_is_reported_and_can_be_resumed(site, old_plane, o
     site.real.until_served(300)
     until("old ones to run", lambda: {site.running().get(name) for name in moved} == {f"v{OLD}"}, 300)
 
-    done = operator(*RESUME, timeout_s=PATIENCE_S)
+    done = operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
 
     progress.say(f"moved back: {failed[-2000:]}\n{done.stdout}")
     assert "restored" in failed
@@ -290,7 +290,7 @@ def test_hanging_kubeadm_times_out_and_can_be_resumed(site, old_plane, operator)
     left = site.access.ssh(old_plane, "pidof kubeadm || true")
     site.real.until_served(300)
 
-    done = operator(*RESUME, timeout_s=PATIENCE_S)
+    done = operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
 
     progress.say(f"hung: {hung[-2000:]}\n{done.stdout}")
     assert "1m30s" in hung
@@ -308,11 +308,11 @@ def test_a_disk_that_fills_under_kubeadm_stops_it_before_anything_is_replaced(si
     try:
         refused = operator(*APPLY, "--nodes", old_plane, code=20).stderr
         accepted = ("--accept", "DiskSpace")
-        failed = operator(*APPLY, *accepted, "--nodes", old_plane, code=11, timeout_s=PATIENCE_S).stderr
+        failed = operator(*APPLY, *accepted, "--nodes", old_plane, code=11, timeout_s=RETRY_TIMEOUT_S).stderr
     finally:
         site.access.ssh(old_plane, f"umount {tmp}")
     serves = site.running()
-    operator(*RESUME, timeout_s=PATIENCE_S)
+    operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
 
     progress.say(f"{refused[-600:]}\n{failed[-1500:]}")
     assert f"DiskSpace ({old_plane})" in " ".join(refused.split())
@@ -332,12 +332,12 @@ def test_only_control_plane_node_is_rolled_back_without_the_api(site, old_plane,
             old_plane,
             "sed -i '/- kube-apiserver$/a\\    - --no-such-flag' /etc/kubernetes/manifests/kube-apiserver.yaml",
         )
-        process.wait(PATIENCE_S)
+        process.wait(RETRY_TIMEOUT_S)
         stopped = operator.stderr
-        operator(*ROLLBACK, old_plane, "--dry-run", code=20, timeout_s=PATIENCE_S)  # the flag would be kept
-        shown = operator(*ROLLBACK, old_plane, "--old-settings", "--dry-run", code=3, timeout_s=PATIENCE_S)
-        done = operator(*ROLLBACK, old_plane, "--old-settings", "--yes", timeout_s=PATIENCE_S)
-        again = operator(*ROLLBACK, old_plane, "--yes", "--ssh", code=20, timeout_s=PATIENCE_S)
+        operator(*ROLLBACK, old_plane, "--dry-run", code=20, timeout_s=RETRY_TIMEOUT_S)  # the flag would be kept
+        shown = operator(*ROLLBACK, old_plane, "--old-settings", "--dry-run", code=3, timeout_s=RETRY_TIMEOUT_S)
+        done = operator(*ROLLBACK, old_plane, "--old-settings", "--yes", timeout_s=RETRY_TIMEOUT_S)
+        again = operator(*ROLLBACK, old_plane, "--yes", "--ssh", code=20, timeout_s=RETRY_TIMEOUT_S)
         unharmed(client, watch)
     renew(site)
 
@@ -384,7 +384,7 @@ def test_worker_loses_power_while_its_packages_are_installed(site, worker, opera
         said = ended(operator, process, code=11)
         site.real.until_ready(worker)
         broken = site.access.ssh(worker, "dpkg --audit; apt-mark showhold")
-        operator(*RESUME, timeout_s=PATIENCE_S)
+        operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
         unharmed(client, watch)
 
     progress.say(f"{said[-900:]}\nleft by it: {broken}")
@@ -432,7 +432,7 @@ def test_somebody_uncordons_a_worker_during_its_drain(site, worker, operator):
     assert "cordon" in said
     assert (left["kubelet"], left["held"]) == ([f"v{OLD}"], as_wanted()["held"])
     with watched(site) as (client, watch):
-        operator(*RESUME, timeout_s=PATIENCE_S)
+        operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
         unharmed(client, watch)
         assert [each.node for each in watch.stop().cordons] == [worker]
     assert_upgraded(site, worker)
@@ -447,7 +447,7 @@ def test_somebody_uncordons_a_worker_between_its_drain_and_its_kubelet(site, wor
 
     site.real.kubectl("uncordon", worker)
     with watched(site) as (client, watch):
-        done = operator(*RESUME, timeout_s=PATIENCE_S)
+        done = operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
         unharmed(client, watch)
         cordons = watch.stop().cordons
 
@@ -529,10 +529,12 @@ def test_a_full_disk_is_found_before_anything_is_changed(site, worker, operator)
 
 def test_full_disk_stops_the_run_until_space_is_freed(site, worker, operator):
     with watched(site) as (client, watch):
-        stopped = operator(*APPLY, "--nodes", worker, *hook(site, worker, FILL), code=11, timeout_s=PATIENCE_S).stderr
+        stopped = operator(
+            *APPLY, "--nodes", worker, *hook(site, worker, FILL), code=11, timeout_s=RETRY_TIMEOUT_S
+        ).stderr
         left, cordoned = site.host(worker), site.kubelets()[worker]
         site.access.ssh(worker, f"umount {ARCHIVES}")
-        operator(*RESUME, timeout_s=PATIENCE_S)
+        operator(*RESUME, timeout_s=RETRY_TIMEOUT_S)
         unharmed(client, watch)
 
     progress.say(stopped[-900:])

@@ -18,8 +18,8 @@ from tests.lab.upgrading import (
     COMPONENTS,
     NEW,
     OLD,
-    PATIENCE_S,
     RESUME,
+    RETRY_TIMEOUT_S,
     as_wanted,
     cut,
     ended,
@@ -62,7 +62,7 @@ def looked_on(site):
 
 def at_work(command, process, *before):
     """The control plane at which kubeadm is in the middle, other than those before."""
-    node = until_reported(command, process, "kubeadm.upgrade", but=before, timeout_s=PATIENCE_S)
+    node = until_reported(command, process, "kubeadm.upgrade", but=before, timeout_s=RETRY_TIMEOUT_S)
     until_in_the_middle_of_kubeadm(command, process, node=node)
     return node
 
@@ -80,7 +80,7 @@ def test_first_node_fails_and_is_rolled_back(site, tmp_path):
         first = at_work(operator, process)
         site.access.ssh(first, "pkill -KILL -x kubeadm")
         killed = ended(operator, process, code=11)
-        said = operator("upgrade", "rollback", first, "--yes", "--ssh", timeout_s=PATIENCE_S)
+        said = operator("upgrade", "rollback", first, "--yes", "--ssh", timeout_s=RETRY_TIMEOUT_S)
 
     progress.say(f"{killed[-1500:]}\n{said.stdout}")
     assert "etcd.yaml" in killed
@@ -115,7 +115,7 @@ def test_upgrade_survives_a_broken_node_a_power_cut_a_lost_member_and_a_network_
         ended(operator, process, code=130)
         site.access.ssh(first, f"mv {MANIFEST} {ASIDE}; while pidof etcd > /dev/null; do sleep 0.2; done")
         try:
-            refused = operator(*RESUME, code=20, timeout_s=PATIENCE_S).stderr
+            refused = operator(*RESUME, code=20, timeout_s=RETRY_TIMEOUT_S).stderr
             still = site.host(second)["kubelet"]
         finally:
             site.access.ssh(first, f"mv {ASIDE} {MANIFEST}")

@@ -21,7 +21,7 @@ from tests.lab.upgrading import NEW, OLD, RESUME, ended, events, events_in, own_
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 OLD_ETCD, NEW_ETCD = "3.5.21", "3.6.5"
-PATIENCE_S = 2400
+RETRY_TIMEOUT_S = 2400
 ORDER = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy")
 #: The kubelet of 1.33 has this flag, that of 1.34 does not.
 GONE = "--register-schedulable=true"
@@ -95,7 +95,7 @@ def refusals(site, home):
     damaged = run(*apply("--files", str(with_a_damaged_program(home / "damaged", "kube-proxy"))), code=20)
     change_kubelet(site, host, "--v=2", f"{GONE} --v=2")
     site.access.ssh(site.plane, "echo ETCD_ROOT_PASSWORD=hunter2 >> /etc/etcd.env")
-    gone = run(*apply(*files()), code=20, timeout_s=PATIENCE_S)
+    gone = run(*apply(*files()), code=20, timeout_s=RETRY_TIMEOUT_S)
     change_kubelet(site, host, f"{GONE} ", "")
 
     assert "kube-proxy" in damaged.stderr
@@ -118,7 +118,7 @@ def test_refusals_change_nothing_and_a_killed_upgrade_of_etcd_is_resumed(tmp_pat
         )
         process.kill()
         process.wait()
-        run(*RESUME, timeout_s=PATIENCE_S)
+        run(*RESUME, timeout_s=RETRY_TIMEOUT_S)
 
         assert versions(site) == upgraded(OLD)
         assert site.access.ssh(site.plane, "etcdctl version").split()[2] == NEW_ETCD
@@ -148,13 +148,13 @@ def test_three_control_planes_are_upgraded_in_order_while_api_and_application_an
     with from_scratch("sv-whole", tmp_path, Shape(3, 2)) as site:
         run = site.command
         refusals(site, tmp_path)
-        plan = json.loads(run("upgrade", "plan", *files(), "-o", "json", timeout_s=PATIENCE_S).stdout)
+        plan = json.loads(run("upgrade", "plan", *files(), "-o", "json", timeout_s=RETRY_TIMEOUT_S).stdout)
         metrics = "etcdctl endpoint status --cluster"
         settings = f"set -a; . /etc/etcd.env; {metrics} | grep ', true, false,' | cut -d / -f 3 | cut -d : -f 1"
 
         with in_use(site):
             leader = site.access.ssh(site.plane, settings).strip()
-            done = run(*apply(*files()), timeout_s=PATIENCE_S)
+            done = run(*apply(*files()), timeout_s=RETRY_TIMEOUT_S)
 
         order = switched(events_in(done.stderr))
         addresses = {node.name: node.address for node in site.real.cluster.nodes()}
@@ -171,7 +171,9 @@ def test_three_control_planes_are_upgraded_in_order_while_api_and_application_an
         assert addresses[order[2][0]] == leader
         assert versions(site) == upgraded()
         assert set(site.kubelets().values()) == {(f"v{NEW}", False)}
-        assert json.loads(run("upgrade", "plan", *files(), "-o", "json", timeout_s=PATIENCE_S).stdout)["steps"] == []
+        assert (
+            json.loads(run("upgrade", "plan", *files(), "-o", "json", timeout_s=RETRY_TIMEOUT_S).stdout)["steps"] == []
+        )
 
 
 @pytest.mark.parametrize("seed", [int(os.environ.get("LAB_SEED", "30"))])
@@ -214,23 +216,23 @@ def test_failed_service_is_switched_back_and_rollback_works_without_the_api(tmp_
         change_kubelet(site, worker, "--v=2", f"{GONE} --v=2")
 
         failed = run(
-            "upgrade", "apply", "--yes", *kubernetes, "--accept", "FlagsRefused", code=11, timeout_s=PATIENCE_S
+            "upgrade", "apply", "--yes", *kubernetes, "--accept", "FlagsRefused", code=11, timeout_s=RETRY_TIMEOUT_S
         )
 
         assert f"v{OLD}" in failed.stderr.partition("unknown flag: --register-schedulable")[2]
         assert processes(site)[worker, "kubelet"][1] == OLD
 
         change_kubelet(site, worker, f"{GONE} ", "")
-        run(*RESUME, timeout_s=PATIENCE_S)
+        run(*RESUME, timeout_s=RETRY_TIMEOUT_S)
         assert versions(site) == upgraded(etcd=OLD_ETCD)
 
-        partly = run("upgrade", "rollback", site.plane, "--yes", timeout_s=PATIENCE_S)
+        partly = run("upgrade", "rollback", site.plane, "--yes", timeout_s=RETRY_TIMEOUT_S)
         assert f"components on {worker}" in " ".join(partly.stderr.split())
         assert versions(site)["kube-apiserver"] == {NEW}
 
-        run("upgrade", "rollback", worker, "--yes", timeout_s=PATIENCE_S)
+        run("upgrade", "rollback", worker, "--yes", timeout_s=RETRY_TIMEOUT_S)
         site.access.ssh(site.plane, "systemctl kill -s KILL kube-apiserver; systemctl stop kube-apiserver")
-        run("upgrade", "rollback", site.plane, "--yes", timeout_s=PATIENCE_S)
+        run("upgrade", "rollback", site.plane, "--yes", timeout_s=RETRY_TIMEOUT_S)
         assert versions(site) == upgraded(OLD, OLD_ETCD)
         assert set(site.kubelets().values()) == {(f"v{OLD}", False)}
         assert "older binaries" in run("upgrade", "rollback", site.plane, "--yes", code=20).stderr
@@ -238,7 +240,7 @@ def test_failed_service_is_switched_back_and_rollback_works_without_the_api(tmp_
 
 def test_etcd_on_a_host_of_its_own_is_upgraded_before_kubeadm_upgrades_the_rest(tmp_path):
     with from_scratch("sv-mixed", tmp_path, Shape(1, 0), "mixed", packages="apt", own_etcd_hosts=1) as site:
-        done = site.command(*apply(*etcd_files(), "--to", "1.34"), timeout_s=PATIENCE_S)
+        done = site.command(*apply(*etcd_files(), "--to", "1.34"), timeout_s=RETRY_TIMEOUT_S)
 
         finished = [e["action"] for e in events_in(done.stderr) if e["event"] == "step.finished"]
         changes = [action for action in finished if action in ("etcd.snapshot", "service.switch", "kubeadm.upgrade")]

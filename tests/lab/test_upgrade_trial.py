@@ -16,7 +16,7 @@ from tests.lab.trials import (
     trial_and_roll_back,
     undisturbed,
 )
-from tests.lab.upgrading import COMPONENTS, NEW, PATIENCE_S, RESUME, own_cluster
+from tests.lab.upgrading import COMPONENTS, NEW, RESUME, RETRY_TIMEOUT_S, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 FINISH = ("upgrade", "finish", "--yes", "--ssh", "--log-format", "json")
@@ -72,8 +72,8 @@ def test_dnf_trial_is_rolled_back_while_the_only_api_server_is_down(tmp_path):
         site.access.ssh(site.plane, "sed -i s/--allow-privileged/--no-such-flag/ /etc/kubernetes/manifests/kube-api*")
         until("the API to be gone", lambda: site.real.attempt("get", "nodes").returncode)
 
-        unnamed = site.command(*ROLLBACK, code=12, timeout_s=PATIENCE_S).stderr
-        site.command(*ROLLBACK, site.plane, code=20, timeout_s=PATIENCE_S)
+        unnamed = site.command(*ROLLBACK, code=12, timeout_s=RETRY_TIMEOUT_S).stderr
+        site.command(*ROLLBACK, site.plane, code=20, timeout_s=RETRY_TIMEOUT_S)
         undisturbed(site.command, (*ROLLBACK, site.plane, "--old-settings"))
 
         assert "orchestrator upgrade rollback NODE" in unnamed
@@ -104,7 +104,7 @@ def test_trial_without_packages_is_rolled_back_once_the_old_images_are_present(t
         site.access.ssh(site.plane, f"{ctr} tag {image} localhost/kept:1 && {ctr} rm {image}")
 
         with closed_registry(site):
-            site.command(*ROLLBACK, code=11, timeout_s=PATIENCE_S)
+            site.command(*ROLLBACK, code=11, timeout_s=RETRY_TIMEOUT_S)
         still = site.running()["kube-apiserver"]
         site.access.ssh(site.plane, f"{ctr} tag localhost/kept:1 {image}")
         undisturbed(site.command, RESUME)

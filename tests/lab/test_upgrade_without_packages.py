@@ -12,8 +12,8 @@ from tests.lab.upgrading import (
     COMPONENTS,
     NEW,
     OLD,
-    PATIENCE_S,
     RESUME,
+    RETRY_TIMEOUT_S,
     ended,
     own_cluster,
     unharmed,
@@ -66,7 +66,7 @@ def test_worker_gets_its_binaries_from_a_node_image_and_keeps_the_old_ones(tmp_p
         old_and_ready = (f"v{OLD}", False), "True"
         until("an old worker", lambda: (site.kubelets()[worker], site.real.ready(worker)) == old_and_ready)
 
-        run("upgrade", "apply", *from_image(NEW), "--nodes", worker, "--yes", timeout_s=PATIENCE_S)
+        run("upgrade", "apply", *from_image(NEW), "--nodes", worker, "--yes", timeout_s=RETRY_TIMEOUT_S)
 
         assert site.kubelets()[worker] == (f"v{NEW}", False)
         assert versions(site, worker) == {f"v{NEW}"}
@@ -96,9 +96,9 @@ def story(tmp_path_factory):
         site.app = application.deploy(site.access)
         reported.without_files = run("upgrade", "apply", "--to", NEWER, "--yes", code=20).stderr
 
-        run(*apply, "--nodes", site.plane, timeout_s=PATIENCE_S)
+        run(*apply, "--nodes", site.plane, timeout_s=RETRY_TIMEOUT_S)
         reported.there = snapshot(site)
-        run("upgrade", "rollback", site.plane, "--yes", timeout_s=PATIENCE_S)
+        run("upgrade", "rollback", site.plane, "--yes", timeout_s=RETRY_TIMEOUT_S)
         reported.back = snapshot(site)
         application.settle(site.access)
 
@@ -107,7 +107,7 @@ def story(tmp_path_factory):
             until_in_the_middle_of_kubeadm(run, process)
             reported.kills = [killed(process)]
             process = run.start(*RESUME)
-            until_reported(run, process, "kubelet.upgrade", but=[site.plane], timeout_s=PATIENCE_S)
+            until_reported(run, process, "kubelet.upgrade", but=[site.plane], timeout_s=RETRY_TIMEOUT_S)
             reported.kills.append(killed(process))
             ended(run, run.start(*RESUME))
         reported.end = snapshot(site)

@@ -6,7 +6,7 @@ from collections import Counter
 from lab import progress
 from lab.upgrades.askers import ApiClient
 from tests.lab.real import until
-from tests.lab.upgrading import APPLY, COMPONENTS, NEW, OLD, PATIENCE_S, RESUME, as_wanted, ended, events
+from tests.lab.upgrading import APPLY, COMPONENTS, NEW, OLD, RESUME, RETRY_TIMEOUT_S, as_wanted, ended, events
 
 TRIAL = (*APPLY, "--trial")
 ROLLBACK = ("upgrade", "rollback", "--yes", "--ssh", "--log-format", "json")
@@ -86,7 +86,7 @@ def create_objects(real, prefix):
 
 def undisturbed(command, words):
     """Run a command to completion."""
-    command(*words, timeout_s=3 * PATIENCE_S)
+    command(*words, timeout_s=3 * RETRY_TIMEOUT_S)
 
 
 def killed_at_each_step(command, words):
@@ -97,7 +97,7 @@ def killed_at_each_step(command, words):
         return {event["step"] for event in events(command) if event["event"] == "step.started"} - seen
 
     while True:
-        until("another step", lambda running=process: running.poll() is not None or started(), 3 * PATIENCE_S)
+        until("another step", lambda running=process: running.poll() is not None or started(), 3 * RETRY_TIMEOUT_S)
         if process.poll() is not None:
             break
         process.kill()

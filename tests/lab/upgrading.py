@@ -27,7 +27,7 @@ APPLY = ("upgrade", "apply", "--to", "1.34", "--yes", "--ssh", "--log-format", "
 RESUME = ("resume", "last", "--log-format", "json")
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 #: One whole upgrade, with all that may be in its way.
-PATIENCE_S = 900
+RETRY_TIMEOUT_S = 900
 #: How long a network is cut.
 CUT_S = 60
 
@@ -278,7 +278,7 @@ def until_in_the_middle_of_kubeadm(command, process, component="kube-apiserver",
     until("kubeadm to be in the middle", so, 300)
 
 
-def ended(command, process, *, code=0, timeout_s=PATIENCE_S):
+def ended(command, process, *, code=0, timeout_s=RETRY_TIMEOUT_S):
     """Wait for the background command to exit with `code`, and return its output."""
     process.wait(timeout_s)
     said = (command.home / "stdout").read_text() + command.stderr

@@ -13,7 +13,7 @@ def with_library(code):
 
 
 #: Fails a test that would wait forever.
-PATIENCE_S = 60
+RETRY_TIMEOUT_S = 60
 
 
 def started(*argv):
@@ -28,7 +28,7 @@ def test_second_signal_does_not_interrupt_the_cleanup():
         for _ in range(2):
             said.append(shell.stdout.readline())
             os.killpg(shell.pid, signal.SIGTERM)
-        rest, _ = shell.communicate(b"to its end", timeout=PATIENCE_S)
+        rest, _ = shell.communicate(b"to its end", timeout=RETRY_TIMEOUT_S)
 
     assert (said, rest, shell.returncode) == ([b"begun\n", b"cleaning\n"], b"to its end", 143)
 
@@ -37,7 +37,7 @@ def test_shell_cleans_up_when_its_reader_is_gone(tmp_path):
     (tmp_path / "secret").touch()
     with started("sh", "-c", with_library("at_exit 'rm \"$0\"'; while :; do echo; done"), tmp_path / "secret") as shell:
         shell.stdout.close()
-        shell.wait(PATIENCE_S)
+        shell.wait(RETRY_TIMEOUT_S)
 
     assert list(tmp_path.iterdir()) == []
 
@@ -47,6 +47,6 @@ def test_a_file_that_was_half_written_is_removed(tmp_path):
     with started(*write_file(str(tmp_path / "keys.yaml"), mode=0o600, owner="", sha256="")) as shell:
         shell.stdin.write(bytes(1 << 20))  # more than a pipe holds
         os.killpg(shell.pid, signal.SIGTERM)
-        shell.wait(PATIENCE_S)
+        shell.wait(RETRY_TIMEOUT_S)
 
     assert list(tmp_path.iterdir()) == []

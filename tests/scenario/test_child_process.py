@@ -8,7 +8,7 @@ import pytest
 from orchestrator.child_process import ChildProcess, run
 
 #: Fails a test that would wait forever.
-PATIENCE_S = 60
+RETRY_TIMEOUT_S = 60
 PARENT = "import sys; from orchestrator.child_process import ChildProcess; ChildProcess(sys.argv[1:]).wait()"
 
 
@@ -18,7 +18,7 @@ def killed(script):
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as parent:
         first = parent.stdout.readline()
         parent.kill()
-        rest, _ = parent.communicate(timeout=PATIENCE_S)
+        rest, _ = parent.communicate(timeout=RETRY_TIMEOUT_S)
     return first + rest
 
 
@@ -47,7 +47,7 @@ def test_a_service_that_the_program_has_started_stays(tmp_path):
         parent.kill()
         ended = parent.stderr.read()  # only the program itself has it
         (tmp_path / "fifo").write_text("still here\n")
-        out, _ = parent.communicate(timeout=PATIENCE_S)
+        out, _ = parent.communicate(timeout=RETRY_TIMEOUT_S)
 
     assert (ended, out) == ("", "still here\n")
 

@@ -160,7 +160,7 @@ def test_every_effect_is_preceded_by_its_step_in_the_journal_on_disk(reference, 
     def look():
         verb, of = life.effects[-1]
         contents = journal.read(world.place("run-1"))
-        under_way = {step for step in contents.previous if step not in contents.done}
+        under_way = {step for step in contents.history if step not in contents.done}
         if not any(step.endswith({"evict": "drain"}.get(verb, verb)) for step in under_way):
             unrecorded.append((verb, of, under_way))
 

@@ -17,7 +17,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import NODES, PATIENCE_S, UNREACHED, Common, complete_nodes
+from orchestrator.cli.options import NODES, RETRY_TIMEOUT_S, UNREACHED, Common, complete_nodes
 from orchestrator.cli.output import OutputFailed, discard, say, show, warn, write_stderr
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.inventory import save_nodes
@@ -135,7 +135,7 @@ def certificates(
         return
     if metrics_file:
         check_output_file(metrics_file)
-    app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
     found = hosts.survey(app, via or (), (), say)
     choice, now = app.session.choice, app.clock.wall()
     own = read_own([str(path) for path in choice.files], choice.context)
@@ -199,7 +199,7 @@ def renew(
     selection.check(required=False)
     accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
     options = commands.Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), say)
     only = _selected_nodes(found, selection)
     involved = [node for node, host in found.hosts.items() if not only or node in only or host.is_control_plane]
@@ -332,7 +332,7 @@ def replace_ca(
         kubeconfig=flags.update_kubeconfig,
         accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS)),
     )
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), say)
     refuse_unfinished(app.reader, "certificates replace-ca", found.hosts, found.nodes.values())
     outcome = _run(app, prepare_replacement(app, found, options), options.accept, {})
@@ -408,7 +408,7 @@ def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> lis
     run = journal.read(runs.directory(outcome.run))
     left: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
     for step in outcome.plan.steps_of(RestartPods.Params):  # the step has a newer list of pods than the plan
-        facts = recorded(run.previous, step.id, RestartPods.Facts)
+        facts = recorded(run.history, step.id, RestartPods.Facts)
         if facts and facts.left is not None:
             left = {name: left.get(name, "started after the run was planned") for name in facts.left}
     return [f"warning: {describe_left(left, old_is_trusted=old_is_trusted)}", ""] if left else []

@@ -17,7 +17,7 @@ from orchestrator.commands.certificates.facts import CaKind, Phase
 from orchestrator.commands.certificates.pods import cutoff_of, find_stale_pods, parse_tokens
 from orchestrator.commands.certificates.steps import CertificateParams, read_replacement, run_script, superseded
 from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short
 from orchestrator.kube.permissions import LEADERS
@@ -93,7 +93,7 @@ class AwaitHeartbeats(Wait):
             unready=[node for node in nodes if ready[node] != "True"],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when each has renewed its lease, and the nodes are Ready."""
         if facts.broken:
             return _silent(facts, step)
@@ -120,10 +120,10 @@ class PublishCas(Converge):
         answer = sections(reader.ask(step.node, queries.PUBLISHED))
         return self.Facts(broken=answer.text("broken"), old=sorted(set(answer.text("unpublished").split())))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the ConfigMaps match the files."""
         everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
-        if not previous:
+        if not history.has_started:
             return Needed(everything)
         if facts.broken:
             return _silent(facts, step)
@@ -176,11 +176,11 @@ class RenewTokens(Converge):
             empty=[name for name, words in tokens.items() if "filled" not in words],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when each Secret has a token signed with the new key."""
         if facts.broken:
-            return _silent(facts, step) if previous else Needed("the tokens in Secrets")
-        if previous and not facts.key:
+            return _silent(facts, step) if history.has_started else Needed("the tokens in Secrets")
+        if history.has_started and not facts.key:
             return superseded()
         if facts.old or facts.empty:
             return Needed(names(facts.old or facts.empty), again=bool(facts.old))
@@ -234,11 +234,11 @@ class RestartPods(Converge):
             rereading=bool(staying) and age_s < REREAD_S,
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
         if facts.broken:
-            return _silent(facts, step) if previous else Needed("those with a service account token")
-        if previous and not facts.since:
+            return _silent(facts, step) if history.has_started else Needed("those with a service account token")
+        if history.has_started and not facts.since:
             return superseded()
         if facts.controllers:
             return Needed(names(facts.controllers), again=True)

@@ -110,33 +110,38 @@ def plan_rollout(
     restarts_servers: bool,
 ) -> planner.Rollout:
     """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
-    planes = {host.node: host for host in found.control_planes}
-    serving = run_all(planes, lambda node: not planes[node].has_invalid_server() and serves(app.reader, node))
+    control_planes = {host.node: host for host in found.control_planes}
+    serving = run_all(
+        control_planes, lambda node: not control_planes[node].has_invalid_server() and serves(app.reader, node)
+    )
     at_once, now = not any(serving.values()), app.clock.wall()
     locked_out = {n for n, host in found.hosts.items() if any(not f.is_valid(now) for f in host.leaves if f.users)}
     # With invalid certificates, each call of etcdctl would only wait for its timeout.
-    valid = [node for node, host in planes.items() if not host.has_invalid_server()]
+    valid = [node for node, host in control_planes.items() if not host.has_invalid_server()]
     etcd = preflight.read_etcd(app.reader, sorted(valid, key=lambda node: not serving[node]))
     # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
     needed = [f for host in found.hosts.values() for f in host.files if f.users and not f.is_self_signed]
     urgent = not all(file.is_valid(now) for file in needed)
     notes.warnings += preflight.check_alarms(etcd, accepted=urgent or preflight.ETCD_ALARM in options.accept)
-    leaders = [node for node in planes if serving[node] and node in leading_nodes(etcd)]
-    leader = leaders[0] if leaders and len(planes) > 1 else ""
+    leaders = [node for node in control_planes if serving[node] and node in leading_nodes(etcd)]
+    leader = leaders[0] if leaders and len(control_planes) > 1 else ""
     rollout = planner.Rollout(
         runs.plan_name(kind, now),
         source.node,
-        {node: planes[node].api_server for node in sorted(planes, key=lambda node: (serving[node], node == leader))},
-        tuple(sorted(node for node, host in found.hosts.items() if node not in planes and host.kubelet_name)),
-        min(planes),
+        {
+            node: control_planes[node].api_server
+            for node in sorted(control_planes, key=lambda node: (serving[node], node == leader))
+        },
+        tuple(sorted(node for node, host in found.hosts.items() if node not in control_planes and host.kubelet_name)),
+        min(control_planes),
         leader=leader,
         at_once=at_once,
         detour=options.detour,
         service=source.service_address,
         unready=frozenset(n for n, node in found.nodes.items() if found.listed and not node.ready) - locked_out,
     )
-    if restarts_servers and not at_once and len(planes) > 1:
-        rollout = replace(rollout, api_address=find_address(app.reader, planes, app.session.server))
+    if restarts_servers and not at_once and len(control_planes) > 1:
+        rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
     if restarts_servers:
         notes.summary += _describe_downtime(rollout, stacked="etcd" in source.flags)
     return rollout

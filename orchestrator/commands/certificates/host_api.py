@@ -22,7 +22,7 @@ from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.session import Response, Session
 
 #: How long temporary failures are retried.
-PATIENCE_S = 10.0
+RETRY_TIMEOUT_S = 10.0
 #: Source: apimachinery, `meta/v1/types.go`: the status code of each `StatusReason`. A webhook's denial has no reason.
 _STATUS = {"": 400, "BadRequest": 400, "Forbidden": 403, "NotFound": 404, "Expired": 410, "TooManyRequests": 429}
 #: Source: kubectl, `cmd/util/helpers.go`, `checkErr`; curl(1), `--fail`.
@@ -33,7 +33,7 @@ _FROM_CURL = re.compile(r"returned error: (\d{3})")
 
 def read_through(app: Connection, node: str) -> KubeMaintenance:
     """Return a reader for this node's API server. Steps must not use it, because a run records what hosts return."""
-    return KubeMaintenance(HostSession(app.reader, node), app.clock, app.sink, patience_s=PATIENCE_S)
+    return KubeMaintenance(HostSession(app.reader, node), app.clock, app.sink, retry_timeout_s=RETRY_TIMEOUT_S)
 
 
 class HostSession(Session):

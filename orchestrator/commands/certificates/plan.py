@@ -55,11 +55,11 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
     """Renew certificates on the nodes that have some to renew. With `verify`, wait until they are Ready."""
     build = _builder(rollout)
     nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
-    planes = [node for node in nodes if node in rollout.servers]
+    control_planes = [node for node in nodes if node in rollout.servers]
     files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
     _change_hosts(build, rollout, files, spared=[rollout.leader])
-    if planes and rollout.kubeconfig:
-        build.add(planes[0], rollout.kubeconfig, FILES_S)
+    if control_planes and rollout.kubeconfig:
+        build.add(control_planes[0], rollout.kubeconfig, FILES_S)
     if nodes and verify:
         _wait_for_nodes(build, rollout, nodes)
     _tidy(build)
@@ -84,7 +84,7 @@ def replace_cas(
     create: bool,
 ) -> Plan:
     """Take the cluster through these phases. With `create`, the first one creates the new CAs."""
-    build, source, planes = _builder(rollout), rollout.source, list(rollout.servers)
+    build, source, control_planes = _builder(rollout), rollout.source, list(rollout.servers)
     others = [node for node in rollout.servers if node != source]
     # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
     for_pods = not {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas)
@@ -102,8 +102,8 @@ def replace_cas(
         # The etcd leader comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
         # the member that restarted first.
         turn = int(phase is Phase.DROP and Phase.TRUST in phases)
-        nodes = [*planes[turn:], *planes[:turn], *(rollout.workers if for_pods else ())]
-        spared = planes if phase is Phase.SWITCH or CaKind.ETCD not in cas else ()
+        nodes = [*control_planes[turn:], *control_planes[:turn], *(rollout.workers if for_pods else ())]
+        spared = control_planes if phase is Phase.SWITCH or CaKind.ETCD not in cas else ()
         _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFiles.Params(phase=phase)), spared=spared)
         if (own := rollout.kubeconfig) and CaKind.CLUSTER in cas:
             login = "" if phase is Phase.TRUST else own.fingerprint
@@ -148,8 +148,8 @@ def _change_hosts(
             *handover.take_back(build, node, rollout.api_address),
         ]
 
-    planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
-    for group, most in ((planes, len(planes)), (workers, WORKER_WAVES)):
+    control_planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
+    for group, most in ((control_planes, len(control_planes)), (workers, WORKER_WAVES)):
         waves = min(len(group), 1 if rollout.at_once else most)
         for first in range(waves):
             build.wave(*map(lane, group[first::waves]))

@@ -46,8 +46,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -160,7 +160,7 @@ class BeginPhase(Converge):
         own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
         return self.Facts(began=sorted(own.began), staged=bool(source.cas), same=own.keys in ({}, source.keys))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has recorded the phase."""
         phase, create = step.params.phase or Phase.TRUST, step.params.create
         if not facts.same:
@@ -170,7 +170,7 @@ class BeginPhase(Converge):
             )
         if phase in facts.began:
             return Done(_GOALS[phase])
-        if previous and not facts.staged and not create:
+        if history.has_started and not facts.staged and not create:
             return superseded()
         return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
 
@@ -236,10 +236,10 @@ class WriteFiles(Converge):
             return self.Facts(files=None)
         return self.Facts(files=list(dict.fromkeys(host.short_path(change.path) for change in changes)))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no file is left to change."""
         if facts.files is None:
-            return superseded() if previous else Needed(_GOALS[step.params.phase or Phase.TRUST])
+            return superseded() if history.has_started else Needed(_GOALS[step.params.phase or Phase.TRUST])
         if facts.files:
             return Needed(names(facts.files, 20), again=True)
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
@@ -310,10 +310,10 @@ class RestartReaders(Converge):
         pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
         return self.Facts(pending=pending, trace=reader.job_status(step.node, _job(step)).state if pending else "")
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the components have restarted since the last change."""
         what = "the static pods and the kubelet" if step.node in step.params.control_planes else "the kubelet"
-        return Needed(what) if facts.pending or not previous else Done(what)
+        return Needed(what) if facts.pending or not history.has_started else Done(what)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params, peer = step.params, ""
@@ -395,9 +395,9 @@ class UpdateKubeconfig(Converge):
             paths.append(own.certificate.path)
         return self.Facts(trust=trust, login=login, paths=[str(path) for path in dict.fromkeys(paths)])
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the context has the CAs of the phase, and no longer the old certificate."""
-        if facts.trust or facts.login or (step.params.phase and not previous):
+        if facts.trust or facts.login or (step.params.phase and not history.has_started):
             return Needed(f"{', '.join(facts.paths)} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
 
@@ -443,11 +443,11 @@ class FinishReplacement(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(began=sorted(read_replacement(reader, step.node).began))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the staging directory is gone."""
-        if previous and facts.began and Phase.DROP not in facts.began:
+        if history.has_started and facts.began and Phase.DROP not in facts.began:
             return superseded()
-        if facts.began or not previous:
+        if facts.began or not history.has_started:
             return Needed(f"remove {STAGE_DIRECTORY}")
         return Done("no copy of a new key is left")
 

@@ -8,6 +8,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
 from orchestrator.cluster.nodes import find_node
@@ -18,7 +20,7 @@ from orchestrator.commands.cluster.order import LEFT_OUT, STOPPED, ApplicationSt
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, GoalNotReached, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.causes import MAX_CAUSES, find_causes, why_short
@@ -91,7 +93,7 @@ class TaintNodes(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(open=[node.name for node in reader.nodes() if not _is_tainted(node)])
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed(str(STOPPED), again=True) if facts.open else Done("all are tainted")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -140,7 +142,7 @@ class DeletePods(Converge):
             attached=[volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.pods:
             return Needed(names(facts.pods, 3), again=True)
         return Needed(f"still attached: {names(facts.attached, 2)}") if facts.attached else Done("stopped")
@@ -157,7 +159,7 @@ class DeletePods(Converge):
             run.waiting()
             due = {pod.key: pod for each, pods in left.items() for pod in order.next_to_delete(each, pods)}
             run_all(due, lambda key: delete(due[key]))
-            decision = self.decide(self.probe(writer, step), step, {})
+            decision = self.decide(self.probe(writer, step), step, History())
             return decision.why if isinstance(decision, Needed) else ""
 
         poll_until_clear(run, delete_next, math.inf if run.deadline is None else run.deadline - run.clock.now())
@@ -179,7 +181,7 @@ class Resign(RunOnce):
 
         ON_NODE = False
 
-    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         return Needed("for a faster start")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
@@ -240,10 +242,10 @@ class AwaitNodes(Wait):
         late = [name for name, problem in problems.items() if problem]
         return self.Facts(problems=[problems[name] for name in late], silent=False, late=late)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.problems:
             return Done("all are Ready")
-        return Needed(_NO_API if facts.silent and not previous else names(facts.problems, 2))
+        return Needed(_NO_API if facts.silent and not history.has_started else names(facts.problems, 2))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def problems() -> str:
@@ -305,10 +307,10 @@ class AwaitApplications(Wait):
         cause = _first_cause(reader, short)
         return self.Facts(problem="; ".join(filter(None, [names([*map(str, short)]), cause])), silent=False)
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.problem:
             return Done("all are ready")
-        return Needed(_NO_API if facts.silent and not previous else facts.problem)
+        return Needed(_NO_API if facts.silent and not history.has_started else facts.problem)
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         poll_until_clear(run, lambda: self.probe(writer, step).problem, step.timeout_s or math.inf)
@@ -329,13 +331,13 @@ class Admit(RunOnce):
     class Params(AwaitApplications.Params, frozen=True):
         """The applications of one stage."""
 
-        patience_s: float  # after this time, the next stage starts anyway
+        wait_limit_s: float = msgspec.field(name="patience_s")  # after this time, the next stage starts anyway
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> AwaitApplications.Facts:
         return AwaitApplications(self.tools).probe(reader, step)
 
-    def decide(self, facts: AwaitApplications.Facts, step: Step[Params], previous: Previous) -> Decision:
-        return AwaitApplications(self.tools).decide(facts, step, previous)
+    def decide(self, facts: AwaitApplications.Facts, step: Step[Params], history: History) -> Decision:
+        return AwaitApplications(self.tools).decide(facts, step, history)
 
     def apply(
         self, writer: ClusterWriter, step: Step[Params], facts: AwaitApplications.Facts, run: StepContext
@@ -349,7 +351,7 @@ class Admit(RunOnce):
             problem = self.probe(writer, step).problem
             return f"{problem.partition('; ')[0]}; {refusal}" if problem and refusal else problem
 
-        if problem := poll_until_clear(run, admit_next, step.params.patience_s):
+        if problem := poll_until_clear(run, admit_next, step.params.wait_limit_s):
             self._admit(writer, applications, run.waiting, in_order=False)
             run.emit("power.late", level="warning", why=problem)
 
@@ -417,7 +419,7 @@ class UntaintNodes(Converge):
             tainted=[n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.tainted is None:
             return Needed(_NO_API, again=True)
         return Needed(str(STOPPED), again=True) if facts.tainted else Done("none is tainted")

@@ -208,7 +208,7 @@ def check_not_superseded(app: Connection, run: str) -> None:
     """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone."""
     known = journal.read(runs.directory(run))
     written = [step for step in known.plan.steps_of(WriteRecord.Params) if step.id in known.done]
-    forgetting = any(step.id in known.previous for step in known.plan.steps_of(ForgetRecord.Params))
+    forgetting = any(step.id in known.history for step in known.plan.steps_of(ForgetRecord.Params))
     if known.ended or known.last == "released" or not written or forgetting:
         return
     app.use_cluster_of_run(known)

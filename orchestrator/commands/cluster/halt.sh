@@ -1,6 +1,6 @@
 # $1 units; $2 seconds for a unit to stop; $3 … containers, as ID=SECONDS
 # Units come first: a kubelet would start the containers again.
-# Parameters: units patience_s containers...
+# Parameters: units wait_limit_s containers...
 . ./commands/cluster/units.sh
 . ./commands/cluster/runtime.sh
 . ./maintenance/components/stop.sh

@@ -28,8 +28,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -95,7 +95,7 @@ class WriteRecord(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(stored=read_notes(reader, step.node).record == step.params.record)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("stored") if facts.stored else Needed(RECORD_FILE)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -124,7 +124,7 @@ class ForgetRecord(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(stored=read_notes(reader, step.node).record is not None)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed(RECORD_FILE) if facts.stored else Done("there is none")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -146,7 +146,7 @@ class Halt(Converge):
         pods: tuple[tuple[str, int], ...] = ()  # `namespace/name`, and its grace period in seconds
         others: bool = False  # also stop all other pods, except `spared`
         spared: tuple[str, ...] = ()
-        patience_s: int = GRACE_S  # for units, and for the other pods
+        wait_limit_s: int = msgspec.field(default=GRACE_S, name="patience_s")  # for units, and for the other pods
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         units: list[str]  # those that run, or could start
@@ -158,7 +158,7 @@ class Halt(Converge):
         params = step.params
         host = read_activity(reader, step.node, params.units, [*dict(params.pods), *params.spared])
         known = {container for containers in host.pods.values() for container in containers}
-        ending = dict.fromkeys(host.containers - known if params.others else (), params.patience_s)
+        ending = dict.fromkeys(host.containers - known if params.others else (), params.wait_limit_s)
         ending |= {container: grace_s for pod, grace_s in params.pods for container in host.pods[pod]}
         return self.Facts(
             units=[u for u in params.units if u not in host.held or host.states[u] not in ("inactive", "failed")],
@@ -167,7 +167,7 @@ class Halt(Converge):
             runtime=bool(host.client),
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when none of it runs. A runtime that does not respond may still have containers."""
         if (step.params.pods or step.params.others) and not facts.runtime:
             return Blocked(
@@ -181,9 +181,9 @@ class Halt(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # To timeout(1), 0 means no limit.
         containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts.containers.items())
-        units, patience_s = " ".join(facts.units), str(step.params.patience_s)
+        units, wait_limit_s = " ".join(facts.units), str(step.params.wait_limit_s)
         halt = script(__file__, "halt.sh")
-        _run(writer, step, run, invocation(halt, units=units, patience_s=patience_s, containers=containers))
+        _run(writer, step, run, invocation(halt, units=units, wait_limit_s=wait_limit_s, containers=containers))
 
 
 class Unmount(Converge):
@@ -202,7 +202,7 @@ class Unmount(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(mounts=list(read_activity(reader, step.node).mounts))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed(f"mounted: {len(facts.mounts)}") if facts.mounts else Done("none is mounted")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -232,9 +232,9 @@ class Flush(RunOnce):
         except HostUnreachable as err:
             return self.Facts(leaves=False, away=str(err))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if step.params.poweroff:
-            if facts.away and step.id not in previous:
+            if facts.away and step.id not in history:
                 return Blocked(facts.away, str(suggest.orchestrator("hosts check", step.node)))
             if facts.leaves or facts.away:
                 return Done("powering off")
@@ -272,10 +272,10 @@ class Wake(Converge):
             down=[u for u, state in host.states.items() if u in host.held or state in ("inactive", "failed")]
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.down:
             return Done("started")
-        if step.id in previous:
+        if step.id in history:
             return Needed(f"{', '.join(facts.down)} does not start; see journalctl -u {facts.down[0]}")
         return Needed(", ".join(facts.down))
 
@@ -302,10 +302,10 @@ class AwaitServer(Wait):
         problem = parse_api(reader.ask(step.node, queries.API, "0"))[0]
         return self.Facts(problem=problem and (failing_unit(reader, step.node, step.params.units) or problem))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.problem:
             return Done("ready")
-        return Needed(facts.problem if previous else "until it is ready")
+        return Needed(facts.problem if history.has_started else "until it is ready")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         problem = poll_until_clear(run, lambda: self.probe(writer, step).problem, step.timeout_s or math.inf)

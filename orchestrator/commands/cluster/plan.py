@@ -13,7 +13,7 @@ from orchestrator.commands.cluster.api_steps import START, STOP
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import GRACE_S, Halt, Wake
 from orchestrator.commands.cluster.order import STAGES, STORAGE, SYSTEM, RunningCluster, StagedApplication, group_pods
-from orchestrator.engine.plan import Blocked, Plan, PlanBuilder, Previous, StepParams
+from orchestrator.engine.plan import Blocked, History, Plan, PlanBuilder, StepParams
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.backups import plan as backups
 from orchestrator.maintenance.health.steps import HealthGate
@@ -77,7 +77,9 @@ def stop(request: StopRequest) -> Plan:
     build.halt_pods(staying[STORAGE], STORAGE)
     build.on(build.workers, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
     build.on(build.control_plane_hosts, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
-    build.on(build.control_plane_hosts, lambda host: _components(host, API_SERVER, patience_s=API_SERVER_S), API_SERVER)
+    build.on(
+        build.control_plane_hosts, lambda host: _components(host, API_SERVER, wait_limit_s=API_SERVER_S), API_SERVER
+    )
     build.on(build.control_plane_hosts, lambda host: _components(host, ETCD), ETCD)
 
     first = [host for host in build.workers if host.name != request.here]
@@ -115,10 +117,10 @@ def _static_pod(host: ClusterHost, component: str) -> str:
     return f"kube-system/{component}-{host.name}"
 
 
-def _components(host: ClusterHost, *components: str, patience_s: int = GRACE_S) -> Halt.Params | None:
-    pods = tuple((_static_pod(host, name), patience_s) for name in components if name in host.static_pods)
+def _components(host: ClusterHost, *components: str, wait_limit_s: int = GRACE_S) -> Halt.Params | None:
+    pods = tuple((_static_pod(host, name), wait_limit_s) for name in components if name in host.static_pods)
     units = host.units_of(*components)
-    return Halt.Params(units=units, pods=pods, patience_s=patience_s) if units or pods else None
+    return Halt.Params(units=units, pods=pods, wait_limit_s=wait_limit_s) if units or pods else None
 
 
 def _graces(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, int], ...]:
@@ -159,13 +161,13 @@ def start(request: StartRequest) -> Plan:
     build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, absent=request.absent))
     if record or not request.api_answers:  # without a controller manager, Services keep the addresses of old pods
         # The health check quotes a controller manager or scheduler that crashes on these hosts.
-        planes = tuple(host.name for host in servers)
+        control_planes = tuple(host.name for host in servers)
         build.on_cluster(
-            HealthGate.Params(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=planes)
+            HealthGate.Params(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=control_planes)
         )
     for stage in reversed(STAGES):
         if own_stage := tuple(each for each in (record.applications if record else ()) if each.stage == stage):
-            admit = api_steps.Admit.Params(applications=own_stage, nodes=build.node_names, patience_s=request.stage_s)
+            admit = api_steps.Admit.Params(applications=own_stage, nodes=build.node_names, wait_limit_s=request.stage_s)
             build.on_cluster(admit, stage, more_s=request.stage_s)
     build.on_cluster(api_steps.UntaintNodes.Params(absent=request.absent))
     applications = record.applications if record else None
@@ -176,11 +178,11 @@ def start(request: StartRequest) -> Plan:
     return build.plan(START, "start the cluster")
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Start what a stop has stopped. If it never got that far, clean up after its snapshot."""
-    written = [step for step in plan.steps_of(host_steps.WriteRecord.Params) if step.id in previous]
+    written = [step for step in plan.steps_of(host_steps.WriteRecord.Params) if step.id in history]
     if not written:
-        return backups.undo(run, plan, previous)
+        return backups.undo(run, plan, history)
     record = written[0].params.record
     return start(StartRequest(f"release-{run}", record.hosts, record, of_run=run))
 
@@ -229,4 +231,4 @@ class _PowerBuilder(PlanBuilder):
 
 
 def _longest_grace(params: StepParams) -> float:
-    return max([params.patience_s, *dict(params.pods).values()]) if isinstance(params, Halt.Params) else 0.0
+    return max([params.wait_limit_s, *dict(params.pods).values()]) if isinstance(params, Halt.Params) else 0.0

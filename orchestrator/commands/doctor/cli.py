@@ -43,7 +43,7 @@ def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> Non
         as_text = all_as_json if common.output is Output.JSON else all_as_yaml
         write(as_text(examination.roles(commands)))
         return
-    app = application(common, patience_s=examination.PATIENCE_S)
+    app = application(common, retry_timeout_s=examination.RETRY_TIMEOUT_S)
     findings = examination.examine(app, examination.chosen(commands))
     text = output.doctor(findings, verbose=common.verbose or bool(commands))
     show(common.output, doctor_report(findings), text)

@@ -28,7 +28,7 @@ from orchestrator.text import elapsed, names
 #: Runs in these states wait for `resume` or `undo`.
 UNFINISHED = ("stopped", "failed", "damaged")
 #: Short, so that `doctor` quickly reports a server that is down.
-PATIENCE_S = 5.0
+RETRY_TIMEOUT_S = 5.0
 
 
 def chosen(commands: Sequence[str] | None) -> tuple[str, ...]:

@@ -162,7 +162,7 @@ def drain(
     size = parse_size(max_unavailable)
     hooks = read_hooks(HookFlags(before_node=before_node, after_node=after_node, hook_timeout=hook_timeout))
     metadata = run_metrics.begin(metrics_file, common, command="drain")
-    app: App = application(common, quiet=quiet, chunk_size=chunk_size, patience_s=min(60.0, timeout_s or 60.0))
+    app: App = application(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=min(60.0, timeout_s or 60.0))
     flags = DrainParams(
         force=force,
         ignore_daemonsets=ignore_daemonsets,

@@ -9,7 +9,7 @@ import typer
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import PATIENCE_S, UNREACHED, Common, From
+from orchestrator.cli.options import RETRY_TIMEOUT_S, UNREACHED, Common, From
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd import command as etcd_command
@@ -53,7 +53,7 @@ def status(
     The command queries the members directly, so it also works while the API server is down. It then finds the control
     plane nodes in the saved node list, the newest snapshot, or an earlier run on this machine.
     """
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     names = tuple(dict.fromkeys(name.removeprefix("node/") for name in node or ()))
     repository = Repository(app, [*(source or ()), str(default_directory())])
     etcd = offline.read_status(app, repository, names, say)
@@ -90,7 +90,7 @@ def defrag(
     member, API requests wait until it has finished.
     """
     app = application(common)
-    plan = defragment(app, share=above, least_bytes=least * 1_000_000)
+    plan = defragment(app, share=above, min_bytes=least * 1_000_000)
     outcome = perform.run_plan(app, plan)
     members = f"{_needed_steps(outcome)} of {count(len(plan.nodes()), 'etcd member')}"
     if not _needed_steps(outcome):

@@ -29,9 +29,9 @@ def maintenance_order(etcd: Etcd) -> tuple[str, ...]:
     return tuple(node for _, node in sorted(order))
 
 
-def defragment(app: Connection, *, share: float, least_bytes: int) -> Plan:
+def defragment(app: Connection, *, share: float, min_bytes: int) -> Plan:
     """Return the plan that defragments all members. Raises like `maintenance_order`."""
-    return planner.defragment(maintenance_order(survey(app)), share=share, least_bytes=least_bytes)
+    return planner.defragment(maintenance_order(survey(app)), share=share, min_bytes=min_bytes)
 
 
 def disarm(app: Connection, say: Callable[[str], None]) -> Plan:

@@ -13,9 +13,9 @@ COMPACT_S = 600.0
 DISARM_S = 60.0
 
 
-def defragment(nodes: Sequence[str], *, share: float, least_bytes: int) -> Plan:
+def defragment(nodes: Sequence[str], *, share: float, min_bytes: int) -> Plan:
     build = PlanBuilder()
-    params = Defragment.Params(share=share, bytes=least_bytes, always=False, members=tuple(nodes))
+    params = Defragment.Params(share=share, bytes=min_bytes, always=False, members=tuple(nodes))
     for node in nodes:
         build.add(node, params, DEFRAGMENT_S)
     return build.plan("defrag", f"defragment etcd on {', '.join(nodes)}")

@@ -13,8 +13,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -68,12 +68,12 @@ class Defragment(Converge):
             troubles=[problem for problem in problems if not serves(problem) or CORRUPT in problem],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Block while another member is unhealthy, because this one will be unavailable for a while."""
         if facts.size is None or facts.in_use is None:
             return _not_responding(step.node)
         unused = facts.size - facts.in_use
-        before = recorded(previous, step.id, self.Facts)
+        before = recorded(history, step.id, self.Facts)
         done = before is not None and before.at != facts.at
         if step.params.always and done:
             return Done(f"{size(facts.size)} now")
@@ -105,7 +105,7 @@ class Compact(Converge):
         known = parse_hash(reader.ask(step.node, ETCD_HASH, "0"))
         return self.Facts(compacted=known.compact_revision if known else None)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.compacted is None:
             return _not_responding(step.node)
         if facts.compacted >= step.params.revision:
@@ -136,7 +136,7 @@ class DisarmAlarms(Converge):
         share = max((status.full for status in facts.statuses), default=0.0)
         return self.Facts(alarms=list(facts.alarms) if facts.members else None, share=share)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Block if etcd would raise the alarm again immediately."""
         if facts.alarms is None:
             return Needed("no etcd member responds", again=True)

@@ -27,7 +27,7 @@ from orchestrator.cli.drain_flags import (
     drain_params,
 )
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import PATIENCE_S, Accept, Common
+from orchestrator.cli.options import RETRY_TIMEOUT_S, Accept, Common
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.forecast import next_command
@@ -140,9 +140,9 @@ def forecast(
     if lost:
         found = node_loss.forecast(facts, names)
     elif reboot:
-        planes = {node.name for node in known if node.control_plane}
-        workers = [name for name in names if name not in planes]
-        stages = plan.rebooted(workers, size.of(len(names)), [name for name in names if name in planes])
+        control_planes = {node.name for node in known if node.control_plane}
+        workers = [name for name in names if name not in control_planes]
+        stages = plan.rebooted(workers, size.of(len(names)), [name for name in names if name in control_planes])
         found = survey(source, stages, params, facts.now).forecast
     else:
         stages = plan.drained(waves(names, size, facts.pods), removed=remove)
@@ -184,7 +184,7 @@ def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...
 
 def _source(files: list[Path] | None, common: Common) -> FactSource:
     if not files:
-        return application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT).reader
+        return application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT).reader
     from orchestrator.commands.forecast.saved import read_files  # noqa: PLC0415  slow to import
 
     return read_files(files)

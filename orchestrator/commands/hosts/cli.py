@@ -24,7 +24,7 @@ from orchestrator.transport.secrets import Secrets
 #: The name for `--accept` that replaces known keys.
 HOST_KEY_CHANGED = "HostKeyChanged"
 #: Read-only commands use a short timeout.
-PATIENCE_S = 5.0
+RETRY_TIMEOUT_S = 5.0
 
 Hosts = Annotated[
     list[str] | None,
@@ -59,12 +59,12 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
     from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
 
     selection.check(required=False)
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     without_cluster: list[str] = []
     locations = ssh_hosts.places(app, _selected(app, selection), say=without_cluster.append)
     for why in without_cluster:
         say(why)
-    with ssh_hosts.pool(app, _secrets(), PATIENCE_S) as pool:
+    with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
         checks = ssh_hosts.check(pool, locations, at_once=parallel)
         usable = [location for location, found in zip(locations, checks, strict=True) if not found.error]
         findings = () if without_cluster else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
@@ -103,9 +103,9 @@ def trust(
 
     selection.check()
     replacing = bool(accepted_names(accept, [HOST_KEY_CHANGED])) or replace
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     locations = ssh_hosts.places(app, _selected(app, selection), say=say, for_keys=True)
-    with ssh_hosts.pool(app, _secrets(), PATIENCE_S) as pool:
+    with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
         shown, unreachable = ssh_hosts.keys(pool, locations, replacing=replacing)
         statuses = [status for _, _, of_host in shown for status in of_host]
         new = [status for status in statuses if status.state != "known"]

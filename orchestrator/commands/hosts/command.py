@@ -54,9 +54,9 @@ def places(
     return tuple(at(nodes[n]) if n in nodes else parse_destination(n) or SshLocation(n, "") for n in wanted or nodes)
 
 
-def pool(app: Connection, secrets: Secrets, patience_s: float) -> HostPool:
+def pool(app: Connection, secrets: Secrets, retry_timeout_s: float) -> HostPool:
     """Return a connection pool with the user's SSH settings."""
-    return HostPool(SshConfig(), secrets, app.clock, patience_s=patience_s, recognize=app.recognize)
+    return HostPool(SshConfig(), secrets, app.clock, retry_timeout_s=retry_timeout_s, recognize=app.recognize)
 
 
 # ---- check ----------------------------------------------------------------------------------------------------

@@ -47,9 +47,10 @@ def plan(production: Production, name: str, most: int) -> CopyPlan:
     """Plan a copy with at most `most` nodes, but at least one of each role. kind names the nodes after `name`."""
     control_planes = [node for node in production.nodes if node.control_plane]
     workers = [node for node in production.nodes if not node.control_plane]
-    planes = _some_of_each(control_planes, max(1, min(_MAX_CONTROL_PLANES, most - bool(workers))))
-    others = _some_of_each(workers, max(1, most - len(planes)))
-    nodes = {f"{name}-{role}{number}": node for role, chosen in (("control-plane", planes), ("worker", others))
+    control_plane_nodes = _some_of_each(control_planes, max(1, min(_MAX_CONTROL_PLANES, most - bool(workers))))
+    others = _some_of_each(workers, max(1, most - len(control_plane_nodes)))
+    by_role = {"control-plane": control_plane_nodes, "worker": others}
+    nodes = {f"{name}-{role}{number}": node for role, chosen in by_role.items()
              for number, node in zip(("", *range(2, len(chosen) + 1)), chosen, strict=False)}  # fmt: skip
     names: dict[str, str] = {}
     for node in production.nodes:
@@ -57,7 +58,7 @@ def plan(production: Production, name: str, most: int) -> CopyPlan:
         alike = same or [copy for copy, of in nodes.items() if of.control_plane == node.control_plane]
         exact = [copy for copy in alike if nodes[copy] is node]
         names[node.name] = (exact or [alike[len(names) % len(alike)]])[0]
-    applications = _fitting(production, PODS_OF_A_NODE * len(others or planes))
+    applications = _fitting(production, PODS_OF_A_NODE * len(others or control_plane_nodes))
     return CopyPlan(nodes, names, applications, len(production.applications) - len(applications))
 
 

@@ -37,7 +37,7 @@ class RehearsalResult(Document):
 
 def result(known: Production, plan: CopyPlan, what: str, run: RunDetails, left_out: Sequence[str]) -> RehearsalResult:
     """Build the result. A rehearsal passes if the run succeeds without violating a PDB."""
-    planes = sum(node.control_plane for node in plan.nodes.values())
+    control_planes = sum(node.control_plane for node in plan.nodes.values())
     room = f"{count(plan.left_out, 'workload')} that did not fit; increase --max-nodes"
     wrong = [f"the run exited with code {run.exit_code}"] if run.exit_code else []
     wrong += [
@@ -52,8 +52,8 @@ def result(known: Production, plan: CopyPlan, what: str, run: RunDetails, left_o
         what=what,
         ok=not wrong,
         wrong=wrong,
-        control_planes=planes,
-        workers=len(plan.nodes) - planes,
+        control_planes=control_planes,
+        workers=len(plan.nodes) - control_planes,
         applications=len(plan.applications),
         left_out=[*left_out, *([room] if plan.left_out else [])],
     )

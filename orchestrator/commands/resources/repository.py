@@ -29,7 +29,7 @@ from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repo
 from orchestrator.maintenance.exports.files import ARCHIVE
 
 #: Longer than for commands that read little, so that a nightly export survives the restart of an API server.
-PATIENCE_S = 30.0
+RETRY_TIMEOUT_S = 30.0
 _DIRECTORY = "exports"
 #: Partial files older than this were left by killed exports.
 _LEFTOVER_S = 86400.0
@@ -83,7 +83,7 @@ def open_store(repository: Repository, url: str) -> Store:
 
 def cluster_id(app: Connection) -> str:
     """Return a unique ID for this cluster. Names and certificates are not unique."""
-    reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
+    reader = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
     if identity := reader.identity():
         return identity
     raise Refused(

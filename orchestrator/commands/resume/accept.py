@@ -25,14 +25,14 @@ def accept_unhealthy(run: str, values: Sequence[str]) -> None:
     known = journal.read(runs.directory(run))
     if known.ended:
         return
-    baseline = baseline_of(known.previous)
+    baseline = baseline_of(known.history)
     if baseline is None:
         raise BadUsage(f"run {run} has no health baseline, so there is nothing to accept", remedy="leave out --accept")
     for subject in subjects:
         _require_known(subject, known, baseline)
     with runs.open_journal(run, time.time) as opened:
         opened.note(
-            ACCEPTED, AcceptedSubjects(subjects=tuple(dict.fromkeys((*accepted_in(opened.previous), *subjects))))
+            ACCEPTED, AcceptedSubjects(subjects=tuple(dict.fromkeys((*accepted_in(opened.history), *subjects))))
         )
 
 

@@ -12,7 +12,7 @@ from orchestrator.cli.context import application, sink
 from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags, refuse_with_fleet
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
-from orchestrator.cli.options import PATIENCE_S, Common
+from orchestrator.cli.options import RETRY_TIMEOUT_S, Common
 from orchestrator.cli.output import OutputFailed, say, show
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cluster.connection import Connection
@@ -95,7 +95,7 @@ def status(
         return
     if metrics_file:
         check_output_file(metrics_file)
-    app = application(common, patience_s=PATIENCE_S, quiet=wait is not None)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, quiet=wait is not None)
     checks = roll_settings().enabled_checks
     if wait is None:
         cluster = surveys.status(app, checks)

@@ -49,7 +49,7 @@ def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
     known = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
     restored = max((run.started for run in known if run.plan.kind == "restore" and run.last == "ended"), default=0.0)
     for run in known:
-        began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.previous for step in run.plan.steps())
+        began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.history for step in run.plan.steps())
         if began and not run.ended and run.started > restored and not journal.locked(runs.directory(run.run)):
             check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
             yield replace(facts.restoring(run.run), remedies=(check,))

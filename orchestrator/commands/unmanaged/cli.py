@@ -5,7 +5,7 @@ from __future__ import annotations
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import PATIENCE_S, Common
+from orchestrator.cli.options import RETRY_TIMEOUT_S, Common
 from orchestrator.cli.output import show
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.unmanaged import command as unmanaged_command
@@ -21,7 +21,7 @@ def unmanaged(*, selection: NodeSelection, common: Common) -> None:
     checked.
     """
     selection.check(required=False)
-    app = application(common, patience_s=PATIENCE_S, dry_run=DryRun.CLIENT)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
     is_limited = selection.by_name or selection.selector or selection.skip_nodes
     pods = unmanaged_command.unmanaged_pods(app, selection.resolve(app) if is_limited else ())
     show(common.output, unmanaged_pods(pods), unmanaged_output.unmanaged(pods, wide=common.wide))

@@ -23,14 +23,14 @@ from orchestrator.maintenance.health.steps import PAUSE_S
 from orchestrator.maintenance.packages.steps import host_facts
 
 #: A component that has just restarted gets this long to recover. Source: a leader's lease lasts 15 s by default.
-PATIENCE_S = 30.0
+RETRY_TIMEOUT_S = 30.0
 
 
 def find_failing_checks(
     reader: ClusterReader, clock: Clock, control_planes: Sequence[str]
 ) -> dict[str, tuple[str, ...]]:
     """Return the checks that keep failing, by control plane node; cluster-wide ones are under `CLUSTER`."""
-    leases, end = LeaseAge(clock), clock.now() + PATIENCE_S
+    leases, end = LeaseAge(clock), clock.now() + RETRY_TIMEOUT_S
     while True:
         outcomes = attempt_all(control_planes, partial(_node_problems, reader))
         found = {each.item: each.value or () for each in outcomes}  # other checks report an unreachable host

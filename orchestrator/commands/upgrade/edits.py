@@ -129,7 +129,7 @@ def with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
 
 def next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:
     """Return the flags of each control plane node's API server after the upgrade, if they are known."""
-    servers = {host.node: situation.next_documents(host.node).get(API_SERVER) for host in situation.planes}
+    servers = {host.node: situation.next_documents(host.node).get(API_SERVER) for host in situation.control_plane_hosts}
     return {
         node: tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, server).flags)
         for node, server in servers.items()

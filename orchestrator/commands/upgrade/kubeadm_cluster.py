@@ -53,7 +53,7 @@ class KubeadmCluster:
     configuration: str
 
     @property
-    def planes(self) -> list[HostFacts]:
+    def control_plane_hosts(self) -> list[HostFacts]:
         """The reachable control plane hosts."""
         return [self.hosts[name] for name in self.control_planes if name in self.hosts]
 

@@ -71,7 +71,7 @@ def find_scope(inputs: UpgradeInputs, options: UpgradeOptions, cluster: KubeadmC
     addons = None if options.trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster)
     selected_control_planes = tuple(name for name in cluster.selected if name in cluster.control_planes)
     if options.trial is TrialPhase.BEGIN:
-        path = trials.remaining_path(path, cluster.planes, cluster.configuration)
+        path = trials.remaining_path(path, cluster.control_plane_hosts, cluster.configuration)
         etcd = replace(etcd, path=())
     elif options.trial is TrialPhase.FINISH and not path:
         path = (Stage(cluster.current, workers=True),)

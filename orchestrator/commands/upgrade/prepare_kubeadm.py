@@ -48,7 +48,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     cluster = kubeadm_cluster.read_cluster(app, inputs.survey, selected, inputs.services)
     known_hosts = dict.fromkeys([*(node.name for node in cluster.nodes), *inputs.services.of(ETCD)])
     select_hosts(tuple(known_hosts), requested.nodes)  # refuses an unknown name
-    trial = trials.find_trial(cluster.configuration, cluster.planes)
+    trial = trials.find_trial(cluster.configuration, cluster.control_plane_hosts)
     if trial and not requested.trial:
         return _held_by_trial(cluster, trial, requested)
     options, strategy_why = _complete_options(inputs, requested, cluster, trial)
@@ -99,14 +99,14 @@ def _complete_options(
     """Fill in the options that depend on the cluster. Also return why `--strategy auto` chose its strategy."""
     app = inputs.app
     if trial:
-        stored = record.read_options(app.reader, (host.node for host in cluster.planes), trial)
+        stored = record.read_options(app.reader, (host.node for host in cluster.control_plane_hosts), trial)
         options, reused = record.with_trial_options(options, stored)
         if reused:
             inputs.log(f"Using the trial's options: {' '.join(reused)}")
     address = options.api_address
     if len(cluster.control_planes) > 1:
         address = find_address(app.reader, cluster.control_planes, app.session.server)
-    to = trials.target(options.trial, trial, cluster.planes, options.to) if options.trial else options.to
+    to = trials.target(options.trial, trial, cluster.control_plane_hosts, options.to) if options.trial else options.to
     workers = [name for name in cluster.selected if name not in cluster.control_planes]
     resolved, why = resolve_strategy(options, cluster.nodes, len(workers))
     order = WorkerOrder.LAST if resolved.strategy == "replace" else resolved.workers
@@ -142,7 +142,7 @@ def _build_plan(
     setup = KubeadmSetup(
         [with_edits(node, edits) for node in nodes] if options.keeps_edits else nodes,
         configuration=scope.cluster.configuration,
-        proxy_server=local_proxy_server(app.reader, scope.cluster.planes[0].node) if scope.path else "",
+        proxy_server=local_proxy_server(app.reader, scope.cluster.control_plane_hosts[0].node) if scope.path else "",
         replacements=scope.replacements,
         trial_since=trial.since if trial else app.clock.wall(),
         outdated_addons=scope.addons is not None,

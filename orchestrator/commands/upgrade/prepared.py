@@ -9,7 +9,7 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.edits import KEEP_HINT
 from orchestrator.commands.upgrade.schema import TriedData
-from orchestrator.commands.upgrade.services.facts import PlacedService
+from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import UpgradePath, Version
@@ -34,7 +34,7 @@ class PreparedUpgrade:
     #: If there is nothing to do: unselected nodes that are older than `current`, with their versions.
     behind: tuple[str, ...] = ()
     work: HostWork = field(default_factory=HostWork)  # OS updates and reboots
-    services: tuple[PlacedService, ...] = ()  # the components that run as systemd services
+    services: tuple[HostService, ...] = ()  # the components that run as systemd services
     etcd: tuple[Version, ...] = ()  # the upgrade path of etcd, if it runs as a service
     trial: Trial | None = None  # the trial in progress
     phase: TrialPhase = TrialPhase.NONE  # whether the plan starts or finishes a trial

@@ -12,7 +12,7 @@ from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.shell import invocation, script
 
 READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)
@@ -43,7 +43,7 @@ class KeepProxyServer(Converge):
         """Read the URL; "" if the API server does not respond."""
         return self.Facts(server=sections(reader.ask(step.node, READ_PROXY_SERVER)).text("server"))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the ConfigMap has the URL."""
         if facts.server == step.params.server:
             return Done(f"kube-proxy uses {step.params.server}")

@@ -55,7 +55,7 @@ def _achievement(run: Contents, cluster: str) -> str:
     if _upgrades_only_addons(run):
         return f"Upgraded the add-ons of {cluster} to {to}"
     nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
-    nodes -= set(noted_nodes(run.previous, DELETED))
+    nodes -= set(noted_nodes(run.history, DELETED))
     origin = f" from {before}" if before and before != to else ""
     return f"Upgraded {count(len(nodes), 'node')} of {cluster}{origin} to {to}"
 

@@ -21,7 +21,7 @@ from orchestrator.kube.metrics import requested_deprecated_apis
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import UpgradePath, Version, parse
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.forecast.survey import survey_plan
@@ -76,7 +76,7 @@ def read_situation(
 ) -> Situation:
     """Read API servers, pods and the use of APIs. The facts of etcd, packages and kubeadm stay empty."""
     reader, now, last = app.reader, app.clock.wall(), path[-1].to if path else None
-    drains = {step.node: judge_pods(reader, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
+    drains = {step.node: classify_pods(reader, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
     surveyed = survey_plan(reader, plan, now)
     facts = surveyed.facts
     return Situation(

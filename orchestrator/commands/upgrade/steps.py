@@ -17,8 +17,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepParams,
 )
@@ -27,7 +27,7 @@ from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
@@ -88,7 +88,7 @@ class UpgradeWithKubeadm(Converge):
             emulated={} if step.params.emulated is None else emulated_versions(host.manifests),
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked without the right kubeadm, or if the version skew policy does not allow the upgrade."""
         version = packages.target_version(step)
         new_kubelet = set(facts.kubelet.values()) == {str(version)}
@@ -326,7 +326,7 @@ class UpgradeKubelet(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = packages.host_facts(reader, step.node)
-        pods = judge_pods(reader, step.node, step.params.drain, self.clock.wall()).having(PodAction.EVICT)
+        pods = classify_pods(reader, step.node, step.params.drain, self.clock.wall()).having(PodAction.EVICT)
         servers = (step.node,) if host.uses_own_api_server else step.params.control_planes
         return self.Facts(
             **msgspec.structs.asdict(kubelet_state(reader, step)),
@@ -335,9 +335,9 @@ class UpgradeKubelet(Converge):
             left=[verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the kubelet would be newer than an API server, or the node is not drained."""
-        version, held = packages.target_version(step), packages.held_before(facts, step, previous)
+        version, held = packages.target_version(step), packages.held_before(facts, step, history)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
         if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.api_address.facts import KEEPALIVED, ApiAddress
 from orchestrator.maintenance.api_address.steps import HandOverAddress, StartKeepalived
 
@@ -35,13 +35,13 @@ def take_back(build: PlanBuilder, node: str, address: ApiAddress | None) -> list
     return [build.step(node, StartKeepalived.Params(), TIMEOUT_S)]
 
 
-def paused_nodes(plan: Plan, previous: Previous) -> list[str]:
+def paused_nodes(plan: Plan, history: History) -> list[str]:
     """Return the nodes on which a run may have stopped keepalived."""
-    begun = (step for step in plan.steps_of(HandOverAddress.Params) if step.id in previous)
+    begun = (step for step in plan.steps_of(HandOverAddress.Params) if step.id in history)
     return list(dict.fromkeys(step.node for step in begun if step.params.manager == KEEPALIVED))
 
 
-def undo(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
+def undo(build: PlanBuilder, plan: Plan, history: History) -> None:
     """Add a wave that starts keepalived where the run stopped it."""
-    if nodes := paused_nodes(plan, previous):
+    if nodes := paused_nodes(plan, history):
         build.wave(*([build.step(node, StartKeepalived.Params(), TIMEOUT_S)] for node in nodes))

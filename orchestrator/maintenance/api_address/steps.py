@@ -9,7 +9,7 @@ from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import HostError
 from orchestrator.maintenance.api_address.facts import KUBE_VIP
 from orchestrator.maintenance.api_address.survey import read_addresses, read_reachable
@@ -61,7 +61,7 @@ class HandOverAddress(Converge):
             ready=[each.item for each in problems if not each.error and not each.value],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the address is elsewhere, or has nowhere to go."""
         address = step.params.virtual_ip
         if not facts.holds:
@@ -112,7 +112,7 @@ class StartKeepalived(Converge):
             return self.Facts(unreachable=True)  # an undo must work for a host that did not come back
         return self.Facts(stopped=host.paused or not host.keepalived_runs)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.unreachable:
             return Done("the host is unreachable; its timer or its next boot starts keepalived")
         return Needed("start keepalived again") if facts.stopped else Done("keepalived is running")
@@ -144,7 +144,7 @@ class DisableKeepalived(Converge):
         host = read_addresses(reader, step.node)
         return self.Facts(would_run=host.keepalived_runs or host.paused or host.enabled)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed("stop and disable keepalived") if facts.would_run else Done("keepalived is disabled")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

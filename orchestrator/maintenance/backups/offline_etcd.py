@@ -78,8 +78,12 @@ def _ask(cluster: Topology, record: Record | None, why: str, say: Callable[[str]
     """Query the control plane nodes. Query all hosts if their roles are unknown, or no control plane node has etcd."""
     app, nodes = cluster.app, cluster.hosts
     named = {host.name for host in cluster.named}
-    planes = [host.name for host in cluster.control_planes]
-    names = planes if set(planes) - named or any(node.control_plane for node in cluster.nodes) else list(nodes)
+    control_planes = [host.name for host in cluster.control_planes]
+    names = (
+        control_planes
+        if set(control_planes) - named or any(node.control_plane for node in cluster.nodes)
+        else list(nodes)
+    )
     say(f"{why}; using the control plane nodes from {cluster.source}: {', '.join(names)}")
     app.machines.add_nodes(list(topology.known_hosts(app).values()))  # a backup destination may be on any of them
     cluster.connect()
@@ -102,7 +106,7 @@ def _ask(cluster: Topology, record: Record | None, why: str, say: Callable[[str]
     for name, host in etcd.hosts.items():
         if host.foreign(known_cas):
             say(f"{name}: its CA has changed: is this a different cluster, or was the CA replaced?")
-    relevant = {name: host for name, host in etcd.hosts.items() if host.how or host.servers or name in planes}
+    relevant = {name: host for name, host in etcd.hosts.items() if host.how or host.servers or name in control_planes}
     return replace(etcd, hosts=relevant or etcd.hosts)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import steps
 from orchestrator.maintenance.backups.drill.steps import DrillSnapshot
@@ -90,10 +90,10 @@ def backup(request: BackupRequest) -> Plan:
     return build.plan(KIND, f"back up etcd from {request.node}")
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     lock = next((s.params.lock for s in plan.steps_of(TakeSnapshot.Params)), "")
     build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
     leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
-    if previous and leftovers:
+    if history.has_started and leftovers:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in leftovers])
     return build.plan("release", f"undo {run}")

@@ -18,7 +18,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import STATE
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
@@ -139,7 +139,7 @@ class TakeSnapshot(Converge):
         )
         return self.Facts(path=str(path or ""), intact=intact, recipients=list(recipients))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.recipients:
             return Needed(f"save and verify a snapshot, {_encrypted_for(facts.recipients)}")
         return Done(f"verified: {facts.path}") if facts.intact else Needed("save and verify a snapshot")

@@ -14,7 +14,7 @@ import msgspec
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Tools
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, read_facts, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, read_facts, recorded
 from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
 from orchestrator.maintenance.backup_store import catalogue, records, retention
 from orchestrator.maintenance.backup_store.destinations.url import missing_directory, open_store, parse_destination
@@ -58,7 +58,7 @@ class StoreRecoverySet(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(there=reader.local_file(step.params.file) is not None)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("collected") if facts.there else Needed("collect certificates, keys, manifests and configuration")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -115,11 +115,11 @@ class CheckComplete(Converge):
         file = _problem_file(reader.local_path(step.params.file))
         return read_facts(json.loads(file.read_text()), self.Facts) if file.is_file() else self.Facts()
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the file is complete, or its problem was reported before. Needed before there is a file."""
-        if facts.why or not previous:
+        if facts.why or not history.has_started:
             return Needed(facts.why or "check that the backup is complete")
-        before = known_problem(step, previous)
+        before = known_problem(step, history)
         return Done(f"reported before: {before}" if before else "nothing is missing")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -130,9 +130,9 @@ class CheckComplete(Converge):
             raise BackupError(f"the snapshot is stored, but {facts.why}", remedy=remedy)
 
 
-def known_problem(step: Step[Any], previous: Previous) -> str:
+def known_problem(step: Step[Any], history: History) -> str:
     """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
-    before = recorded(previous, step.id, CheckComplete.Facts)
+    before = recorded(history, step.id, CheckComplete.Facts)
     return before.why if before else ""
 
 
@@ -192,7 +192,7 @@ class StoreSnapshot(Converge):
             return self.Facts(stored={})
         return self.Facts(stored={url: _is_stored(reader, step, url, record) for url in step.params.destinations})
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         missing = [url for url in step.params.destinations if facts.stored.get(url) is not True]
         return Needed(f"to {', '.join(missing)}") if missing else Done("at every destination")
 
@@ -307,7 +307,7 @@ class ApplyRetention(Converge):
         urls = (url for url in step.params.destinations if not parse_destination(url).file)
         return self.Facts(going={url: self._expired(reader, step, url, record) for url in urls})
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.going is None:
             return Needed(f"apply the retention policy {step.params.keep}")
         names = [name for expired in facts.going.values() for name in expired]
@@ -371,7 +371,7 @@ class SupersedeBackups(_StagedFilesStep):
         files = (path for plan in step.params.plans for path in staged_files(reader.local_path(STAGING), plan))
         return self.Facts(left=sorted(path.name for path in files))
 
-    def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], history: History) -> Decision:
         if facts.left:
             return Needed(f"temporary files from failed runs: {', '.join(step.params.plans)}")
         return Done("no temporary files from failed runs")
@@ -389,6 +389,6 @@ class UnstageFiles(_StagedFilesStep):
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
         return self.Facts(left=sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM))
 
-    def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], history: History) -> Decision:
         """Done when there are none. Before the first step, files are still to come."""
-        return Needed("the staged snapshot") if facts.left or not previous else Done("no temporary files")
+        return Needed("the staged snapshot") if facts.left or not history.has_started else Done("no temporary files")

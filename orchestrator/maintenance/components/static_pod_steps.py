@@ -18,8 +18,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -196,7 +196,7 @@ class StopStaticPods(HostStep):
         by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
         back: bool = False  # for an undo: they stop only if there is old data to put back
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when there is neither a manifest nor a process."""
         if step.params.back and not facts.before:
             return Done("the old data is in place, so nothing has to stop")
@@ -220,9 +220,9 @@ class StartStaticPods(HostStep):
 
         names: tuple[str, ...]
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when every component with a manifest is running."""
-        if not previous:  # a preview: nothing is stopped yet
+        if not history.has_started:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
         known = _with_manifest(step, facts)
         waiting = [n for n in known if n not in facts.manifests or n not in facts.processes or n in facts.kept_down]

@@ -76,12 +76,12 @@ class ApplicationAccount:
 
     With ready pods on other nodes, all may leave. Else as many stay ready as with a PDB of `maxUnavailable: 50%`,
     until replacements are ready. A single replica does not wait. Nobody asked for this protection, so it ends after
-    `patience_s` without another ready replacement, and at the latest at `latest_at`.
+    `wait_limit_s` without another ready replacement, and at the latest at `latest_at`.
     """
 
     identity: ApplicationKey
     pods: frozenset[str]  # UIDs of the pods to evict
-    patience_s: float
+    wait_limit_s: float
     latest_at: float
     taken: Collection[str]  # UIDs of the pods that are evicted from any node
     ends_at: float  # when the protection ends
@@ -143,7 +143,7 @@ class ApplicationAccount:
         # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
         others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
         self.needed = 1 if self.ready else (own + others) // 2
-        self.ends_at = min(self.latest_at, now + self.patience_s)
+        self.ends_at = min(self.latest_at, now + self.wait_limit_s)
 
     def note(self, pod: Pod, now: float, *, gone: bool) -> None:
         """Record the state of another pod of the workload. Pods of other workloads are ignored."""
@@ -158,7 +158,7 @@ class ApplicationAccount:
             self.ready.discard(pod.uid)
         elif pod.uid not in self.ready:
             self.ready.add(pod.uid)
-            self.ends_at = min(self.latest_at, now + self.patience_s)
+            self.ends_at = min(self.latest_at, now + self.wait_limit_s)
 
     def tried_at(self, now: float) -> float:
         """Return when the protection ends."""
@@ -174,7 +174,7 @@ class Replacing:
     """How long pods of workloads without a PDB wait for replacements."""
 
     pods: Collection[str] = ()  # UIDs of the pods that fit on another node; only these can have replacements
-    patience_s: float = 0.0  # how long a workload waits for its next ready replacement
+    wait_limit_s: float = 0.0  # how long a workload waits for its next ready replacement
     ends_at: float = math.inf  # when all workloads stop waiting, on the queue's clock; infinity for never
     taken: Collection[str] = ()  # UIDs of the pods that are evicted from any node; the caller updates them
 
@@ -189,8 +189,8 @@ def application_accounts(
             applications[identity].append(pod)
     accounts = (
         ApplicationAccount(
-            identity, frozenset(p.uid for p in own), replacing.patience_s, replacing.ends_at, replacing.taken,
-            ends_at=min(replacing.ends_at, now + replacing.patience_s),
+            identity, frozenset(p.uid for p in own), replacing.wait_limit_s, replacing.ends_at, replacing.taken,
+            ends_at=min(replacing.ends_at, now + replacing.wait_limit_s),
         )
         for identity, own in applications.items()
         if not any(account.budget.covers(p) for account in budgets for p in own)

@@ -121,10 +121,10 @@ class NodeDrain:
 
     def _replacing(self, uids: set[str], ends_at: float) -> Replacing:
         """Return how long these pods may have to wait for replacements on other nodes."""
-        patience_s = self._step.params.replacement_timeout_s
-        if not patience_s or self._step.params.disable_eviction:
+        wait_limit_s = self._step.params.replacement_timeout_s
+        if not wait_limit_s or self._step.params.disable_eviction:
             return Replacing()
-        return Replacing(uids, patience_s, ends_at, self._shared.pods)
+        return Replacing(uids, wait_limit_s, ends_at, self._shared.pods)
 
     def _waits_end_at(self, pods: tuple[Pod, ...], now: float) -> float:
         """Return when no pod waits for its replacement or its connections any more; infinity for never."""
@@ -236,8 +236,8 @@ class NodeDrain:
             self._shared.moving.add(self._step.node)
         else:
             self._shared.moving.discard(self._step.node)
-        patience_ends = min(self._waits_end, self._began + self._step.params.replacement_timeout_s)
-        waits_for_others = self._shared.others_may_move(self._step.node, now) and now < patience_ends
+        wait_ends_at = min(self._waits_end, self._began + self._step.params.replacement_timeout_s)
+        waits_for_others = self._shared.others_may_move(self._step.node, now) and now < wait_ends_at
         for pod in self._queue.next_phase():
             has_room = self._handlings[pod.key].has_room
             if self._shared.has_failed_move and not has_room:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from orchestrator.engine.actions import Wait
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.interruption import pods_of_workload
 from orchestrator.maintenance.drain.steps import Drain
@@ -39,8 +39,8 @@ class AwaitInterrupted(Wait):
             why={name: pod.waiting_why for name, pods in found.items() for pod in pods if not pod.ready},
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
-        before = recorded(previous, step.params.drain, Drain.Facts) or Drain.Facts()
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        before = recorded(history, step.params.drain, Drain.Facts) or Drain.Facts()
         stranded = before.stranded if step.params.cordoned else []
         for name, had in before.interrupted.items():
             if facts.ready.get(name, 0) < had and name not in stranded:

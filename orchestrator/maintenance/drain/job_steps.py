@@ -12,8 +12,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -67,7 +67,7 @@ class AwaitJobs(Wait):
     def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
         return self.Facts(unschedulable=reader.node(step.node).unschedulable, jobs=self._read_jobs(reader, step))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Return Needed while a Job runs; Blocked if new Jobs can start on the node."""
         if not facts.jobs:
             return Done("no Jobs are running")

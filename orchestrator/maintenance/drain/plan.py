@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step, recorded
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, recorded
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
 from orchestrator.maintenance.drain.job_steps import AwaitJobs
@@ -118,16 +118,16 @@ def rejoin_balancers(build: PlanBuilder, excluded: Mapping[str, str]) -> None:
         build.wave(*lanes)
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
     build = PlanBuilder(of_run=run)
-    end_drains(build, plan, previous)
-    handover.undo(build, plan, previous)
-    started = [step for step in plan.steps_of(Cordon.Params) if step.id in previous]
+    end_drains(build, plan, history)
+    handover.undo(build, plan, history)
+    started = [step for step in plan.steps_of(Cordon.Params) if step.id in history]
     steps = (
         build.step(
             step.node,
-            RestoreScheduling.Params(found_unschedulable=was_unschedulable(previous, step.id)),
+            RestoreScheduling.Params(found_unschedulable=was_unschedulable(history, step.id)),
             PATCH_TIMEOUT_S,
         )
         for step in started
@@ -137,15 +137,15 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def end_drains(build: PlanBuilder, plan: Plan, previous: Previous) -> None:
+def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
     """Add waves that end what the drains of `plan` began: eviction requests, moves, and exclusions from balancers."""
     begun = [
-        (step.node, facts) for step in plan.steps_of(DrainParams) if (facts := recorded(previous, step.id, Drain.Facts))
+        (step.node, facts) for step in plan.steps_of(DrainParams) if (facts := recorded(history, step.id, Drain.Facts))
     ]
     if asking := dict.fromkeys(node for node, facts in begun if facts.requests is not None):
         build.wave(*([build.step(node, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)] for node in asking))
     _end_moves(build, (node for node, facts in begun if facts.moves or facts.relabels))
-    leaving = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in previous)
+    leaving = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in history)
     rejoin_balancers(build, {step.node: step.params.plan for step in leaving})
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.kube.protocols import KubeReader, KubeWriter
 from orchestrator.maintenance.drain.eviction_requests import withdraw
 from orchestrator.output.text import count
@@ -24,7 +24,7 @@ class WithdrawRequests(Converge):
     def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
         return self.Facts(requests=len(reader.eviction_requests(step.node) or ()))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Return Needed while a request for a pod of the node exists."""
         return Needed(count(facts.requests, "EvictionRequest")) if facts.requests else Done("there are none")
 

@@ -12,7 +12,7 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.engine.actions import Converge, Tools
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Plan, Previous, Step, recorded
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Plan, Step, recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
@@ -35,7 +35,7 @@ from orchestrator.maintenance.drain_rules.filters import (
 )
 from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
 from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, serves_volumes, workload_name
-from orchestrator.maintenance.drain_rules.judging import JudgedPods, judge_pods
+from orchestrator.maintenance.drain_rules.judging import JudgedPods, classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.forecast.survey import DrainSurvey, survey_node, survey_plan
@@ -68,7 +68,7 @@ def server_dry_run(
             case Uncordon.Params() | RestoreScheduling.Params():
                 dry_run.would_uncordon(dry_run.node(step.node))
             case DrainParams() as params:
-                for verdict in judge_pods(dry_run, step.node, params, now).having(PodAction.EVICT):
+                for verdict in classify_pods(dry_run, step.node, params, now).having(PodAction.EVICT):
                     key = verdict.pod.key
                     deletes = params.disable_eviction or is_interrupted(verdict.pod, params.interrupt)
                     ask = dry_run.would_delete if deletes else dry_run.would_evict
@@ -124,7 +124,7 @@ class Drain(Converge):
         return self._probe(reader, step, lambda: survey_plan(reader, plan, self.clock.wall()))
 
     def _probe(self, reader: KubeReader, step: Step[DrainParams], read_survey: Callable[[], DrainSurvey]) -> Facts:
-        judged = judge_pods(reader, step.node, step.params, self.clock.wall())
+        judged = classify_pods(reader, step.node, step.params, self.clock.wall())
         refused = judged.having(PodAction.REFUSE)
         going = [v.pod for v in judged.having(PodAction.EVICT)]
         returning = {p.uid: p.key for p in going if ignores_cordon(p)}
@@ -160,10 +160,10 @@ class Drain(Converge):
             stranded=sorted({workload_name(p) for p in interrupted if not handlings.get(p.key, EVICTION).has_room}),
         )
 
-    def decide(self, facts: Facts, step: Step[DrainParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[DrainParams], history: History) -> Decision:
         """Return Blocked if a pod must not be evicted, or if the node is schedulable."""
         # Problems that somebody can fix at any time only block the start: a run that has started waits.
-        begun = step.params.cordon in previous
+        begun = step.params.cordon in history
         refused = {**facts.refused, **({} if begun else facts.waits)}
         # Pods that finish before the drain need no flag, and no PDB blocks them.
         ending = () if begun else facts.jobs
@@ -173,7 +173,7 @@ class Drain(Converge):
             flag = "--move-first-of NAMESPACE/NAME=auto" if step.params.move_first_of else "--move-first auto"
             remedy = f"to evict these pods without replacing them first, use {flag}"
             return _refusal(step.node, facts.stay, self.Facts(remedies=[remedy]))
-        back = returned(facts.returning, recorded(previous, step.id, self.Facts))
+        back = returned(facts.returning, recorded(history, step.id, self.Facts))
         left = len(facts.evict) + len(facts.waits) + len(facts.refused) - len(back)
         lacks = [f"without {what}: {why}" for what, why in facts.without.items()]
         what = "; ".join(
@@ -222,7 +222,7 @@ class Drain(Converge):
     ) -> None:
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
         for turn, selector in enumerate(("", *step.params.evict_last)):
-            judged = judge_pods(writer, step.node, step.params, run.clock.wall())
+            judged = classify_pods(writer, step.node, step.params, run.clock.wall())
             going = [v.pod for v in judged.verdicts if v.outcome is PodAction.EVICT or v.waits]
             back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
             evicted = (p for p in going if p.uid not in back and not is_interrupted(p, step.params.interrupt))
@@ -240,7 +240,7 @@ class Drain(Converge):
 
     def _interrupt(self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts) -> None:
         """Delete the pods of `--interrupt`, now that all others are gone. Each gets its own grace period."""
-        judged = judge_pods(writer, step.node, step.params, run.clock.wall())
+        judged = classify_pods(writer, step.node, step.params, run.clock.wall())
         going = [v.pod for v in judged.having(PodAction.EVICT) if is_interrupted(v.pod, step.params.interrupt)]
         back = returned({p.uid: p.key for p in going if ignores_cordon(p)}, run.first_facts(facts))
         pods = tuple(pod for pod in going if pod.uid not in back)
@@ -288,7 +288,7 @@ class Drain(Converge):
                 NodeDrain(writer, step, run, workers, judged, phase, handlings, self._shared).run()
         kept = self._shared.kept[step.node]
         if kept.failed or (kept.spared and self._shared.has_failed_move):
-            raise kept.error(step.node, handlings, stranded_workloads(writer, run.previous()))
+            raise kept.error(step.node, handlings, stranded_workloads(writer, run.history()))
         if spared := tuple(pod for pod in pods if pod.key in kept.spared):  # the replacement has recovered after all
             kept.spared.clear()
             self._evict_phases(writer, step, run, judged, spared, handlings)

@@ -9,13 +9,13 @@ from orchestrator.maintenance.drain.expectations import Expectations
 from orchestrator.maintenance.drain.interruption import ready_pods
 
 if TYPE_CHECKING:
-    from orchestrator.engine.plan import Previous
+    from orchestrator.engine.plan import History
     from orchestrator.kube.protocols import KubeReader
 
 
-def stranded_workloads(reader: KubeReader, previous: Previous) -> list[str]:
+def stranded_workloads(reader: KubeReader, history: History) -> list[str]:
     """Return the workloads for which a drain of the run had no other node, and that have no Ready pod now."""
-    records = tuple(previous.values())  # other lanes add to it
+    records = tuple(history.values())  # other lanes add to it
     drains = (read_facts(facts, Expectations) for facts in records if "without_room" in facts)
     workloads = sorted({name for drain in drains for name in drain.without_room})
     return [name for name, ready in ready_pods(reader, workloads).items() if not ready]

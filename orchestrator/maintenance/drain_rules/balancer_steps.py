@@ -12,7 +12,7 @@ from typing import Any
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Tools
-from orchestrator.engine.plan import Decision, Done, Needed, Plan, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Plan, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, BalancerExclusion, LoadBalancer, Node
 from orchestrator.maintenance.poll import poll_until_clear
@@ -73,7 +73,7 @@ class LeaveBalancers(Converge):
         """Read only the node: which others serve will have changed by the time of this step."""
         return self.Facts(labeled=EXCLUDE_FROM_BALANCERS in reader.node(step.node).labels)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.labeled:
             if facts.needed_because:
                 return Done(f"not removed: {facts.needed_because}")
@@ -118,11 +118,11 @@ class RejoinBalancers(Converge):
             excluded = False
         return self.Facts(excluded=excluded, at=self.clock.wall())
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
-        is_preview_of_roll = step.params.delay_s > 0 and not previous
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        is_preview_of_roll = step.params.delay_s > 0 and not history.has_started
         if facts.excluded or is_preview_of_roll:
             return Needed("remove the label that the run set")
-        first = recorded(previous, step.id, self.Facts)
+        first = recorded(history, step.id, self.Facts)
         if first is None or not first.excluded:
             return Done("not excluded by the run")
         if facts.at < first.at + step.params.delay_s:

@@ -13,8 +13,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -42,9 +42,9 @@ class CordonFacts(StepFacts, frozen=True, kw_only=True):
     run: str | None = None
 
 
-def was_unschedulable(previous: Previous, cordon: str) -> bool:
+def was_unschedulable(history: History, cordon: str) -> bool:
     """Return whether the node was already cordoned when the run reached this cordon step."""
-    before = recorded(previous, cordon, CordonFacts)
+    before = recorded(history, cordon, CordonFacts)
     return before is not None and before.unschedulable
 
 
@@ -97,7 +97,7 @@ class Cordon(Converge):
     def probe(self, reader: KubeReader, step: Step[Params]) -> CordonFacts:
         return _cordon_of(reader.node(step.node))
 
-    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Return Done if the node is unschedulable, whoever cordoned it."""
         if facts.unschedulable:
             return Done(f"already {describe_cordon(facts)}")
@@ -122,7 +122,7 @@ class Uncordon(_UncordonStep):
         owner: str
         force_owner: bool
 
-    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Return Blocked if another owner cordoned the node. Like kubectl, undo a cordon without a recorded owner."""
         if not facts.unschedulable:
             if facts.drain_conditions:
@@ -149,7 +149,7 @@ class RestoreScheduling(_UncordonStep):
 
         found_unschedulable: bool
 
-    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Return Needed only if the run cordoned the node and the record still names the run."""
         if not facts.unschedulable:
             return Done("not cordoned")
@@ -173,9 +173,9 @@ class RestoreCordonState(_UncordonStep):
         cordon: str
         owner: str
 
-    def decide(self, facts: CordonFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
-        before = recorded(previous, step.params.cordon, CordonFacts)
+        before = recorded(history, step.params.cordon, CordonFacts)
         if before is None and not facts.unschedulable:
             return Blocked("not cordoned yet", "resume the run", until=step.params.cordon, then=_SCHEDULABLE)
         if not facts.unschedulable:
@@ -187,9 +187,9 @@ class RestoreCordonState(_UncordonStep):
         return Needed(_SCHEDULABLE)
 
 
-def uncordoned_meanwhile(step: Step[Any], previous: Previous, *, schedulable: bool) -> Blocked | None:
+def uncordoned_meanwhile(step: Step[Any], history: History, *, schedulable: bool) -> Blocked | None:
     """Block disruptive work on a node that the run has cordoned, if somebody has put it back into service since."""
     lane, _, _ = step.id.rpartition("/")
-    if schedulable and f"{lane}/{Cordon.name}" in previous:
+    if schedulable and f"{lane}/{Cordon.name}" in history:
         return Blocked(f"{step.node} is no longer cordoned", "resume the run to cordon and drain the node again")
     return None

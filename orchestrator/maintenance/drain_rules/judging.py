@@ -42,7 +42,7 @@ class JudgedPods:
         return tuple(v for v in self.verdicts if v.outcome is outcome)
 
 
-def judge_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -> JudgedPods:
+def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -> JudgedPods:
     """Read the pods of `node`, and decide about each of them. `now` is wall-clock time."""
     pods = reader.pods_on(node, params.pod_selector)
     rules = params.rules()

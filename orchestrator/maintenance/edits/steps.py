@@ -11,7 +11,7 @@ from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Wait
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.maintenance.edits import archive, patches, queries, survey
 from orchestrator.maintenance.edits.settings import KUBELET, Document, Edit, etcd_variable, setting_in
 from orchestrator.maintenance.packages.steps import host_facts, target_version
@@ -78,7 +78,7 @@ class WritePatches(Converge):
         found = _needed_patches(reader, step)
         return self.Facts(kubeadm=str(installed), saved=found.saved, changed=[*found.changed], dropped=[*found.dropped])
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked before kubeadm changes anything, if it would not keep an edit."""
         version, edits = str(target_version(step)), step.params.edits
         work = f"keep {count(len(edits), 'manual edit')}" if edits else f"set etcd's {names(step.params.etcd_flags)}"
@@ -162,9 +162,9 @@ class VerifyEdits(Wait):
         readable = [edit for edit in step.params.edits if edit.target in documents]
         return self.Facts(missing=list(_missing(readable, documents)), unread=sorted(targets - documents.keys()))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         edits = count(len(step.params.edits), "manual edit")
-        if not previous:  # kubeadm has not run yet
+        if not history.has_started:  # kubeadm has not run yet
             return Needed(f"verify {edits}")
         if facts.missing:
             return Blocked(

@@ -105,10 +105,10 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], trace: str, 
     skipped if the step's command is already running. It is also skipped with fewer than three control plane nodes,
     where the plan announces API downtime.
     """
-    planes = step.params.control_planes
-    if step.node not in planes or len(planes) < 3 or trace == "running":
+    control_planes = step.params.control_planes
+    if step.node not in control_planes or len(control_planes) < 3 or trace == "running":
         return
-    if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, planes), QUORUM_WAIT_S):
+    if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
         raise Refused(
             f"etcd on {step.node} must restart, but {why}",
             remedy=f"find the unhealthy member: {suggest.orchestrator('etcd status')}\n"

@@ -34,8 +34,8 @@ def survey(app: Connection) -> Etcd:
     nodes = read_nodes(app)
     refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
-    planes = [n.name for n in nodes if n.control_plane]
-    hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(reader, planes))
+    control_planes = [n.name for n in nodes if n.control_plane]
+    hosts, unreached = add_service_hosts(Topology(app, nodes), *read_hosts(reader, control_planes))
     if not hosts:
         raise no_control_plane(unreached)
     if not any(host.how for host in hosts.values()):

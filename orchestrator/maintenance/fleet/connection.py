@@ -8,19 +8,19 @@ from contextlib import contextmanager
 from orchestrator.cluster.connection import Connection, ConnectionSettings, DryRun
 from orchestrator.cluster.user_commands import Variables
 from orchestrator.engine.events import NullSink
-from orchestrator.kube.records import PATIENCE_S, RecordStore
+from orchestrator.kube.records import RETRY_TIMEOUT_S, RecordStore
 from orchestrator.maintenance.fleet.model import FleetCluster
 
 
 @contextmanager
-def connected(cluster: FleetCluster, patience_s: float, check_variables: Variables = ()) -> Iterator[Connection]:
+def connected(cluster: FleetCluster, retry_timeout_s: float, check_variables: Variables = ()) -> Iterator[Connection]:
     """Return a connection that only reads. It is closed afterwards, so that open files do not pile up."""
     kubeconfig = str(cluster.kubeconfig) if cluster.kubeconfig else None
     settings = ConnectionSettings(
         kubeconfig,
         cluster.context or None,
         dry_run=DryRun.CLIENT,
-        patience_s=patience_s,
+        retry_timeout_s=retry_timeout_s,
         check_variables=check_variables,
     )
     connection = Connection(settings, NullSink())
@@ -34,5 +34,5 @@ def connected(cluster: FleetCluster, patience_s: float, check_variables: Variabl
 @contextmanager
 def records_of(cluster: FleetCluster) -> Iterator[RecordStore]:
     """Open the cluster's holds and rollouts."""
-    with connected(cluster, PATIENCE_S) as connection:
+    with connected(cluster, RETRY_TIMEOUT_S) as connection:
         yield connection.records

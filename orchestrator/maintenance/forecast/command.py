@@ -8,7 +8,7 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.forecast import node_loss, output
 from orchestrator.maintenance.forecast.facts import NodeForecast, Verdict
@@ -23,7 +23,7 @@ def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
     """Forecast a plan. The whole cluster is read only if the plan evicts a pod, or removes a node that it drains."""
     steps, now = list(plan.steps_of(DrainParams)), app.clock.wall()
     removed = any(stage.removed for stage in stages_of(plan))
-    judged = (v for step in steps for v in judge_pods(app.reader, step.node, step.params, now).verdicts)
+    judged = (v for step in steps for v in classify_pods(app.reader, step.node, step.params, now).verdicts)
     if not steps or not (removed or any(verdict.outcome is not PodAction.LEAVE for verdict in judged)):
         return NodeForecast((), ())
     try:

@@ -57,7 +57,7 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
 
 
 def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
-    planes = [node for node in facts.nodes if node.control_plane]
+    control_planes = [node for node in facts.nodes if node.control_plane]
     members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]
 
     def left(nodes: Sequence[Node]) -> int:
@@ -66,9 +66,11 @@ def _notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     then = "the API is down, and no pod is replaced until it is back"
     if any(node.name in lost for node in members) and 2 * left(members) <= len(members):
         yield f"{left(members)} of {len(members)} etcd members are left: {then}"
-    elif any(node.name in lost for node in planes) and 2 * left(planes) <= (0 if members else len(planes)):
+    elif any(node.name in lost for node in control_planes) and 2 * left(control_planes) <= (
+        0 if members else len(control_planes)
+    ):
         maybe = ": " if members else ". If etcd runs on them, "
-        yield f"{left(planes)} of {len(planes)} control plane nodes are left{maybe}{then}"
+        yield f"{left(control_planes)} of {len(control_planes)} control plane nodes are left{maybe}{then}"
 
 
 class _Loss:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
-from orchestrator.engine.plan import Previous, StepFacts, recorded
+from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.kube.model import Workload
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
@@ -27,15 +27,15 @@ class FirstRevisions(StepFacts, frozen=True, kw_only=True):
     revisions: dict[str, str] = {}
 
 
-def changed_workloads(previous: Previous, now: Mapping[str, str]) -> set[str]:
+def changed_workloads(history: History, now: Mapping[str, str]) -> set[str]:
     """Return the workloads that their owners have created or changed during the run."""
-    first = recorded(previous, FirstRevisions.NAME, FirstRevisions)
+    first = recorded(history, FirstRevisions.NAME, FirstRevisions)
     return {key for key, revision in now.items() if first and first.revisions.get(key) != revision}
 
 
-def accepted_in(previous: Previous) -> tuple[str, ...]:
+def accepted_in(history: History) -> tuple[str, ...]:
     """Return the nodes and workloads that the operator has accepted for this run."""
-    return (recorded(previous, ACCEPTED, AcceptedSubjects) or AcceptedSubjects()).subjects
+    return (recorded(history, ACCEPTED, AcceptedSubjects) or AcceptedSubjects()).subjects
 
 
 def workload_key(workload: Workload) -> str:

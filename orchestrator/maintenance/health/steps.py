@@ -21,7 +21,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.decoding import convert
 from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
@@ -30,7 +30,7 @@ from orchestrator.maintenance.components.static_pods import (
 from orchestrator.maintenance.custom_checks.model import HealthCheck, OldProblems, check_names
 from orchestrator.maintenance.custom_checks.watch import CheckWatch
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health import baseline as compare
 from orchestrator.maintenance.health.baseline import Baseline, waiting_text
@@ -117,7 +117,7 @@ class NoteBaseline(RunOnce):
                     self._first_without_access = self._first_without_access or step.id
         return known
 
-    def decide(self, facts: Baseline, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
         note = f"; {KUBELETS_UNASKED}" if facts.reports_no_access else ""
         return Needed(f"record the health of {count(len(facts.owners), 'workload')}{note}")
 
@@ -198,9 +198,9 @@ class HealthGate(Wait):
         answers = run_all(checks, lambda name: _problems(checks[name]))
         problems = [*_crashes(reader, step, answers), *(text for found in answers.values() for text in found)]
         observed, current = {}, {}
-        patience_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
+        retry_timeout_s = min(EXCUSE_AFTER_S, (step.timeout_s or math.inf) / 2)
         try:
-            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= patience_s:
+            if params.noted and self.clock.now() - self._waiting_since.get(step.id, math.inf) >= retry_timeout_s:
                 current = revisions(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
@@ -218,14 +218,14 @@ class HealthGate(Wait):
             wrong=problems, observed=observed, revisions=current, well_s=well_s, waited_s=waited_s, old_problems=old
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when nothing is wrong, nothing is worse than in the baseline, and it has lasted."""
         lasts_s = step.params.lasts_s
-        if not previous:  # no step has started, so the cluster is not yet in the state that this one checks
+        if not history.has_started:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
-        baseline = recorded(previous, step.params.noted, Baseline) or Baseline()
-        accepted = accepted_in(previous)
-        baseline = baseline.without_excused(accepted, changed_workloads(previous, facts.revisions))
+        baseline = recorded(history, step.params.noted, Baseline) or Baseline()
+        accepted = accepted_in(history)
+        baseline = baseline.without_excused(accepted, changed_workloads(history, facts.revisions))
         # A control plane node always has to work, because the next one could cost etcd its quorum.
         if step.node in accepted and step.node not in step.params.control_planes:
             others = {name: seen for name, seen in facts.observed.items() if name not in _ABOUT_THE_NODE}
@@ -238,7 +238,7 @@ class HealthGate(Wait):
         known = sorted({owner for owner, _ in facts.observed.get("daemons", ()) if owner in baseline.unready})
         if remaining := facts.old_problems.remaining:
             # A problem from before the run counts again once an earlier step has seen it resolved.
-            resolved = {key for each in previous.values() for key in each.get("old_problems", {}).get("resolved", ())}
+            resolved = {key for each in history.values() for key in each.get("old_problems", {}).get("resolved", ())}
             problems += [text for key, text in remaining.items() if key in resolved]
             known += list(remaining.values())[:MAX_PROBLEMS]
         if problems:
@@ -278,7 +278,7 @@ class HealthGate(Wait):
     def _drains(self, reader: ClusterReader, step: Step[Params]) -> bool:
         """Return whether the drain would move a pod. While that is unknown, assume that it would."""
         try:
-            pods = judge_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())
+            pods = classify_pods(reader, step.node, convert(step.params.drain, DrainParams), self.clock.wall())
         except OrchestratorError as err:
             return bool(waiting_text(err))
         # A finished pod is deleted immediately, without its kubelet: kubeadm's own health check often leaves one.

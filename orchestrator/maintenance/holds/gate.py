@@ -51,7 +51,7 @@ class HoldGate:
         Kinds that take no node out of service finish what they have begun. So does a playbook: its command may have a
         node to bring back, and then checks for itself.
         """
-        if self._holding is Holding.WITH_CLUSTER or not any(step.id in own.previous for step in lane.steps):
+        if self._holding is Holding.WITH_CLUSTER or not any(step.id in own.history for step in lane.steps):
             self.check()
 
     def _find(self) -> Hold | None:

@@ -12,7 +12,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.cluster.user_commands import Variables, exports, with_variables
 from orchestrator.engine.actions import Converge, StepContext, Wait
 from orchestrator.engine.host import STATE, format_command
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
 from orchestrator.kube import versions
 from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
@@ -73,7 +73,7 @@ class SendCommand(Converge):
             has_program=is_sent or bool(parts.text("program")),
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.has_program:
             return Blocked(
                 f"{step.node}: command not found: {step.params.program}",
@@ -120,7 +120,7 @@ class RunPreparation(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(succeeded=job_status(reader, step).succeeded)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.succeeded:
             return Done("exited with code 0")
         return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
@@ -165,14 +165,14 @@ class RunHostCommand(Converge):
         schedulable = job.state == "absent" and not reader.node(step.node).unschedulable
         return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down, schedulable=schedulable)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
-        if facts.away and step.id not in previous:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if facts.away and step.id not in history:
             return Blocked(facts.away, str(suggest.orchestrator("hosts check", step.node)))
         if facts.away or facts.going_down:
             return Needed(facts.away or "the command succeeded, and the host is about to reboot")
         if facts.succeeded:
             return Done("exited with code 0")
-        if blocked := uncordoned_meanwhile(step, previous, schedulable=facts.schedulable):
+        if blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable):
             return blocked
         return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
 
@@ -242,7 +242,7 @@ class AwaitKubeletVersion(Wait):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(version=reader.node(step.node).kubelet_version)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         wanted = versions.parse(step.params.version)
         if wanted and has_version(facts.version, wanted):
             return Done(f"the kubelet reports {facts.version}")
@@ -273,7 +273,7 @@ class RemoveCommandFiles(Converge):
             return self.Facts(away=str(err))
         return self.Facts(running=job.state == "running", left=job.state != "absent" or "files" in parts)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.running:
             stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
             return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")

@@ -146,9 +146,9 @@ def _command_lines(command: HostCommand) -> list[str]:
 
 def _other_downtime(prepared: PreparedMaintenance) -> list[str]:
     """Say what clients of the API notice although another API server stays up."""
-    planes = prepared.plan.control_planes
-    if len(planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
-        return [f"The API may be down if the command restarts Kubernetes on {names(planes)}."]
+    control_planes = prepared.plan.control_planes
+    if len(control_planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
+        return [f"The API may be down if the command restarts Kubernetes on {names(control_planes)}."]
     stopping = [target for target in prepared.work.targets if target.command or target.reboot is not False]
     reboots = any(target.control_plane and target.reboot is not False for target in stopping)
     notes = api_address.describe(prepared.api_address, [target.name for target in stopping], reboots=reboots)

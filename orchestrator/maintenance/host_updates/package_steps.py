@@ -12,7 +12,7 @@ import msgspec
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepParams, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepParams, recorded
 from orchestrator.errors import CommandFailed
 from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
 from orchestrator.maintenance.host_updates.facts import (
@@ -65,7 +65,7 @@ class FetchUpdates(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
         return _state(reader, step)
 
-    def decide(self, facts: UpdateFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: UpdateFacts, step: Step[Params], history: History) -> Decision:
         if not facts.missing:
             return Done("already installed")
         return Done("downloaded") if facts.fetched else Needed(f"to download: {names(facts.missing, _NAMED)}")
@@ -73,7 +73,7 @@ class FetchUpdates(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         if _waited_for_earlier(writer, step, facts, run, "an earlier download is still running"):
             facts = self.probe(writer, step)
-            if isinstance(self.decide(facts, step, {}), Done):
+            if isinstance(self.decide(facts, step, History()), Done):
                 return
         run.guard()
         done = run_job(writer, step, invocation(FETCH, updates=_missing(step, facts)), run)
@@ -96,13 +96,13 @@ class InstallUpdates(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
         return _state(reader, step)
 
-    def decide(self, facts: UpdateFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: UpdateFacts, step: Step[Params], history: History) -> Decision:
         """Done when the packages have these versions or newer ones, and are held and marked as before."""
         if facts.trace == "running":
             return Needed(STILL_INSTALLING)
         if facts.missing:
             return Needed(f"to install: {names(facts.missing, _NAMED)}")
-        before = recorded(previous, step.id, UpdateFacts) or facts
+        before = recorded(history, step.id, UpdateFacts) or facts
         if lost := sorted(set(before.held) - set(facts.held)):
             return Needed(f"no longer held: {names(lost, _NAMED)}")
         if lost := sorted(set(before.auto) - set(facts.auto)):
@@ -116,7 +116,7 @@ class InstallUpdates(Converge):
         before = run.first_facts(facts)
         if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
-            if isinstance(self.decide(facts, step, {step.id: msgspec.to_builtins(before)}), Done):
+            if isinstance(self.decide(facts, step, History({step.id: msgspec.to_builtins(before)})), Done):
                 return
         in_use = needs_reboot(facts.missing)
         argv = invocation(
@@ -158,7 +158,7 @@ class UpdateMachine(Converge):
             return self.Facts(trace=job_status(reader, step).state)
         return self.Facts(**msgspec.structs.asdict(_state(reader, _installation(step, updates))), updates=updates)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.trace == "running":
             return Needed(STILL_INSTALLING)
         return Needed(f"to install: {names(facts.updates, _NAMED)}") if facts.updates else Done("up to date")

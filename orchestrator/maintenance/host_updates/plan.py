@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from orchestrator.engine.plan import PlanBuilder, Previous
+from orchestrator.engine.plan import History, PlanBuilder
 from orchestrator.maintenance.drain import plan as cordons
 from orchestrator.maintenance.host_updates.command_steps import (
     SEND_S,
@@ -274,16 +274,16 @@ def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachin
         )
 
 
-def undo_command(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo_command(run: str, plan: Plan, history: History) -> Plan:
     """Return the nodes of `node run` to service, and remove its files. What the command did is not reverted."""
-    undone = cordons.undo(run, plan, previous)
+    undone = cordons.undo(run, plan, history)
     build = PlanBuilder(of_run=run)
     build.waves += undone.waves
-    begun = {step.node for step in plan.steps() if step.id in previous}
+    begun = {step.node for step in plan.steps() if step.id in history}
     preparations: dict[str, Step[Any]] = {step.node: step for step in plan.steps_of(RunPreparation.Params)}
     # Until a node's command starts, it is the preparation that may still be running.
     commands = [
-        step if step.id in previous else preparations.get(step.node, step)
+        step if step.id in history else preparations.get(step.node, step)
         for step in plan.steps_of(RunHostCommand.Params)
         if step.node in begun
     ]

@@ -20,8 +20,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -69,7 +69,7 @@ class CheckReboot(RunOnce):
         answer = parse_reboot(reader.ask(step.node, REBOOT))
         return self.Facts(needed=answer.required is True, packages=list(answer.packages))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed("check whether the host needs a reboot")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -136,11 +136,11 @@ class Reboot(Converge):
             return msgspec.structs.replace(facts, problem=f"the API server is unreachable: {err}")
         return msgspec.structs.replace(facts, problem=problem, pods=pods, schedulable=not node.unschedulable)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has a new boot ID, and everything that ran before is running again."""
-        before = recorded(previous, step.id, self.Facts)
+        before = recorded(history, step.id, self.Facts)
         is_ahead = before is None or facts.boot == before.boot
-        if is_ahead and (blocked := uncordoned_meanwhile(step, previous, schedulable=facts.schedulable)):
+        if is_ahead and (blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable)):
             return blocked
         if facts.away:
             away = f"{step.node} {facts.away}"
@@ -168,7 +168,7 @@ class Reboot(Converge):
 
         def waits_for() -> str:
             drop_cached_facts(writer, step.node)
-            decision = self.decide(self.probe(writer, step), step, {step.id: run.before})
+            decision = self.decide(self.probe(writer, step), step, History({step.id: run.before}))
             return "" if isinstance(decision, Done) else decision.why
 
         poll_until_clear(run, waits_for, step.timeout_s or math.inf)

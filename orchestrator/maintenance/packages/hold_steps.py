@@ -9,10 +9,10 @@ from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import (
     Decision,
     Done,
+    History,
     Needed,
     Plan,
     PlanBuilder,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -49,7 +49,7 @@ class HoldPackages(Converge):
         except HostError as err:
             return self.Facts(held=[], away=str(err))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         lost = sorted(set(step.params.held) - set(facts.held))
         return Needed(facts.away or f"no longer held: {names(lost, 5)}") if lost else Done("held as before")
 
@@ -66,13 +66,13 @@ class _Holds(StepFacts, frozen=True, kw_only=True):
     source: str = "apt"
 
 
-def hold_again(run: str, plan: Plan, previous: Previous) -> tuple[Wave, ...]:
+def hold_again(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     """Return the wave that restores the holds of nodes whose last step in `run` was an installation."""
-    last = {step.node: step.read(StepParams) for step in plan.steps() if step.id in previous}
+    last = {step.node: step.read(StepParams) for step in plan.steps() if step.id in history}
     build = PlanBuilder(of_run=run)
     lanes = []
     for node, step in last.items():
-        before = read_facts(previous[step.id], _Holds)
+        before = read_facts(history[step.id], _Holds)
         if before.held and before.source == "apt":  # only apt lifts holds
             # A new machine may not be a node yet: then only the plan knows where it is.
             params = HoldPackages.Params(

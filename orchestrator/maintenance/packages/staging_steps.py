@@ -14,8 +14,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -67,7 +67,7 @@ class StageFiles(Converge):
             images=sorted(name for archive in step.params.images for name in archive.names - there),
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has the files with their checksums, and each binary reports the right version there."""
         missing = []
         for program, staged in zip(step.params.programs, facts.programs, strict=True):

@@ -16,8 +16,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -77,9 +77,9 @@ def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
     )
 
 
-def held_before(facts: PackageFacts, step: Step[Any], previous: Previous) -> list[str]:
+def held_before(facts: PackageFacts, step: Step[Any], history: History) -> list[str]:
     """Return the packages that were held before the run first applied the step."""
-    return (recorded(previous, step.id, PackageFacts) or facts).held
+    return (recorded(history, step.id, PackageFacts) or facts).held
 
 
 def source_of(facts: PackageFacts | SetPackageRepository.Facts) -> ProgramSource:
@@ -147,7 +147,7 @@ class PrefetchPackages(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> PackageFacts:
         return package_state(reader, step)
 
-    def decide(self, facts: PackageFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: PackageFacts, step: Step[Params], history: History) -> Decision:
         version = target_version(step)
         if not package_problem(facts, tuple(step.params.packages), version, []):
             return Done(f"{version} is installed")
@@ -191,7 +191,7 @@ class SetPackageRepository(Converge):
         host = host_facts(reader, step.node)
         return self.Facts(source=host.source, sources={s.path: list(s.minors) for s in host.sources if s.used})
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the files refer only to this minor version, or none: then one repository has all of them."""
         if not facts.sources:
             return _no_repository(step.node)
@@ -224,9 +224,9 @@ class InstallPackages(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> PackageFacts:
         return package_state(reader, step)
 
-    def decide(self, facts: PackageFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: PackageFacts, step: Step[Params], history: History) -> Decision:
         version = target_version(step)
-        problem = package_problem(facts, tuple(step.params.packages), version, held_before(facts, step, previous))
+        problem = package_problem(facts, tuple(step.params.packages), version, held_before(facts, step, history))
         return Needed(problem) if problem else Done(f"{version} is installed")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: PackageFacts, run: StepContext) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous
+from orchestrator.engine.plan import History, Plan, PlanBuilder
 from orchestrator.maintenance.playbooks.file import Playbook
 from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, UndoCommand
 
@@ -27,10 +27,10 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
     return build.plan(KIND, title)
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo the command that was running."""
     build = PlanBuilder(of_run=run)
-    begun = [step for step in plan.steps_of(PlayCommand.Params) if step.id in previous]
+    begun = [step for step in plan.steps_of(PlayCommand.Params) if step.id in history]
     if begun:
         params = UndoCommand.Params(plan=begun[-1].params.plan, step=begun[-1].id)
         build.add(begun[-1].node, params, None)

@@ -17,9 +17,9 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
     Plan,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -54,7 +54,7 @@ class _Task(RunOnce):
         finished: bool = False  # the command's own run has finished
         open: str = ""  # the ID of that run, if it can be resumed
 
-    def decide(self, facts: Facts, step: Step[TaskParams], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[TaskParams], history: History) -> Decision:
         """Done when the program succeeded, or when it is for failures only."""
         if step.params.when == "failed":
             return Done("nothing failed")
@@ -170,7 +170,7 @@ class UndoCommand(Converge):
             return self.Facts(open="")
         return self.Facts(open=child.id, stays=would_stay_open(child.id))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no run is open."""
         if facts.stays:
             resume = suggest.orchestrator("resume", step.params.of_run)

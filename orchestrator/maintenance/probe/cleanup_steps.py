@@ -6,7 +6,7 @@ import hashlib
 from typing import TYPE_CHECKING
 
 from orchestrator.engine.actions import RunOnce, StepContext
-from orchestrator.engine.plan import Decision, Lane, Needed, Plan, Previous, Step, StepFacts, StepParams, Wave, recorded
+from orchestrator.engine.plan import Decision, History, Lane, Needed, Plan, Step, StepFacts, StepParams, Wave, recorded
 
 if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterWriter
@@ -23,17 +23,17 @@ def probe_owner(run: str, step_id: str) -> str:
     return f"run-{hashlib.sha256(f'{run} {step_id}'.encode()).hexdigest()[:16]}"
 
 
-def may_have_objects(previous: Previous, owner: str) -> bool:
+def may_have_objects(history: History, owner: str) -> bool:
     """Return whether a probe has begun, and has not cleaned up."""
-    mark = recorded(previous, owner, ProbeMark)
+    mark = recorded(history, owner, ProbeMark)
     return mark is not None and mark.objects_may_exist
 
 
-def remove_probes(run: str, plan: Plan, previous: Previous) -> tuple[Wave, ...]:
+def remove_probes(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     """Return the waves that an undo needs for the run's unfinished probes."""
     waves = []
     for step in plan.steps():
-        if may_have_objects(previous, owner := probe_owner(run, step.id)):
+        if may_have_objects(history, owner := probe_owner(run, step.id)):
             params = RemoveProbe.Params(owner=owner, of_run=run)
             removal = Step(f"0/{step.node}/{RemoveProbe.name}:{owner}", RemoveProbe.name, step.node, params, 120.0)
             waves.append(Wave((Lane(step.node, (removal,)),)))
@@ -49,7 +49,7 @@ class RemoveProbe(RunOnce):
     class Params(StepParams, frozen=True):
         owner: str
 
-    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         return Needed("the run was stopped during a probe")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:

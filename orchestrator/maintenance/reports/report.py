@@ -152,7 +152,7 @@ class _Steps:
         self._results = {
             event["step"]: event["why"]
             for event in self._events
-            if event["event"] == "step.finished" and "needed" in contents.previous.get(event["step"], {})
+            if event["event"] == "step.finished" and "needed" in contents.history.get(event["step"], {})
         }
         self._errors = {step: (at, error) for step, (at, error) in self._errors.items() if at >= resumed}
 
@@ -195,7 +195,7 @@ class _Steps:
         """Return the versions before the first upgrade of each component, and after the last that is finished."""
         found: dict[str, RunVersion] = {}
         for step in steps:
-            component, facts = COMPONENTS.get(step.action, ""), self._contents.previous.get(step.id, {})
+            component, facts = COMPONENTS.get(step.action, ""), self._contents.history.get(step.id, {})
             component = step.params["component"] if step.action == "service.switch" else component
             before = facts.get("running") or facts.get("components", {}).get(component)
             if component and before:
@@ -211,7 +211,7 @@ class _Steps:
         for step in steps:
             if step.action == "system.install" and step.id in self._started:
                 before = dict(
-                    text.split("=", 1) for text in self._contents.previous.get(step.id, {}).get("versions", ())
+                    text.split("=", 1) for text in self._contents.history.get(step.id, {}).get("versions", ())
                 )
                 for name, version in (update.split("=", 1) for update in step.params["updates"]):
                     after = version if step.id in self._finished else None

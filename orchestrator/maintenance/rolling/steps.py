@@ -6,7 +6,7 @@ from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, RunOnce, StepContext
 from orchestrator.engine.host import STATE
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import Paused
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.shell import invocation, script
@@ -25,9 +25,9 @@ class PauseRun(RunOnce):
 
         why: str
 
-    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         """Done when the run has paused here before."""
-        if step.id in previous:
+        if step.id in history:
             return Done("resumed")
         return Needed(f"pause here: {step.params.why}")
 
@@ -50,9 +50,11 @@ class TidyHost(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(left=step.params.plan in host_facts(reader, step.node).job_plans)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when there are none. Before the run's first step there are none yet."""
-        return Needed("temporary files to remove") if facts.left or not previous else Done("no temporary files")
+        return (
+            Needed("temporary files to remove") if facts.left or not history.has_started else Done("no temporary files")
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()

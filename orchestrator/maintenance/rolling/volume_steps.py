@@ -11,7 +11,7 @@ from typing import Any
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import StepContext, Tools, Wait
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiForbidden, GoalNotReached
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.poll import poll_until_clear
@@ -65,7 +65,7 @@ class AwaitDetach(Wait):
             expected = any(map(_takes_workloads, reader.nodes()))
         return self.Facts(attached=[claims.get(v, v) for v in left], expected=expected, waited_s=waited_s)
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.attached:
             return Done("no volume is left to detach")
         why = f"still attached: {names(facts.attached)}"
@@ -77,7 +77,7 @@ class AwaitDetach(Wait):
         """Wait here, because the error needs a hint of its own."""
 
         def waits_for() -> str:
-            decision = self.decide(self.probe(writer, step), step, {})
+            decision = self.decide(self.probe(writer, step), step, History())
             return "" if isinstance(decision, Done) else decision.why
 
         if why := poll_until_clear(run, waits_for, DETACH_S):

@@ -17,16 +17,16 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
 
     A node that disappears during its own maintenance or soak may be gone because of it, so that has to be accepted.
     """
-    previous, node = journal.previous, lane.node
+    history, node = journal.history, lane.node
     if all(step.params.VERIFIES for step in lane.steps) or node in plan.control_planes:
         return ""
-    baseline = notes.baseline_of(previous)
+    baseline = notes.baseline_of(history)
     if baseline is None or baseline.health is None or node not in baseline.health.nodes:
         return ""
     if any(step.action == REMOVE_NODE for step in lane.steps):
         return ""
-    is_suspect = any(step.action == Soak.name or (step.params.takes_out and step.id in previous) for step in lane.steps)
-    if (is_suspect and node not in accepted_in(previous)) or not _is_deleted(reader, node):
+    is_suspect = any(step.action == Soak.name or (step.params.takes_out and step.id in history) for step in lane.steps)
+    if (is_suspect and node not in accepted_in(history)) or not _is_deleted(reader, node):
         return ""
     journal.note(notes.DELETED + node, StepFacts())
     return "the node was deleted"

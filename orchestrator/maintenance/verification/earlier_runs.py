@@ -33,7 +33,7 @@ def unfinished_run(kind: str, server: str) -> Contents | None:
 
 def _stopped_in(run: Contents) -> set[str]:
     """Return the actions of the steps that have begun, and have not finished."""
-    return {step.action for step in run.plan.steps() if step.id in run.previous and step.id not in run.done}
+    return {step.action for step in run.plan.steps() if step.id in run.history and step.id not in run.done}
 
 
 def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
@@ -48,9 +48,9 @@ def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
 
 def inherited_baseline(run: Contents) -> RunBaseline | None:
     """Return a run's baseline, with all nodes that the run has begun to change."""
-    baseline = notes.baseline_of(run.previous)
-    begun = (step.read(StepParams) for step in run.plan.steps() if step.id in run.previous)
-    changed = notes.changed_nodes(run.previous).union(step.node for step in begun if step.params.takes_out)
+    baseline = notes.baseline_of(run.history)
+    begun = (step.read(StepParams) for step in run.plan.steps() if step.id in run.history)
+    changed = notes.changed_nodes(run.history).union(step.node for step in begun if step.params.takes_out)
     return replace(baseline, changed_nodes=tuple(sorted(changed))) if baseline else None
 
 

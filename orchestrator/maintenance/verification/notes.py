@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.engine.plan import Previous, StepFacts, recorded
+from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.probe.facts import ProbeResult
 from orchestrator.maintenance.verification.facts import ClusterHealth
@@ -41,16 +41,16 @@ class HealthSummary(StepFacts, frozen=True, kw_only=True):
     not_compared: str = ""  # why there was no comparison
 
 
-def baseline_of(previous: Previous) -> RunBaseline | None:
+def baseline_of(history: History) -> RunBaseline | None:
     """Return the run's baseline. Runs of earlier releases have none."""
-    return recorded(previous, BASELINE, RunBaseline)
+    return recorded(history, BASELINE, RunBaseline)
 
 
-def changed_nodes(previous: Previous) -> set[str]:
+def changed_nodes(history: History) -> set[str]:
     """Return the nodes that the run has worked on. The baseline and the facts of each check list some of them."""
-    return {node for facts in previous.values() for node in facts.get("changed_nodes", ())}
+    return {node for facts in history.values() for node in facts.get("changed_nodes", ())}
 
 
-def noted_nodes(previous: Previous, prefix: str) -> list[str]:
+def noted_nodes(history: History, prefix: str) -> list[str]:
     """Return the nodes that have a note of one kind."""
-    return [name.removeprefix(prefix) for name in previous if name.startswith(prefix)]
+    return [name.removeprefix(prefix) for name in history if name.startswith(prefix)]

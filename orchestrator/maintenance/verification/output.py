@@ -20,7 +20,7 @@ _LABEL_WIDTH = len("Not checked: ")
 
 def verification_of(run: Contents) -> VerificationShape | None:
     """Return the result of a run's checks; None if it had none."""
-    baseline, summary = notes.baseline_of(run.previous), recorded(run.previous, notes.SUMMARY, HealthSummary)
+    baseline, summary = notes.baseline_of(run.history), recorded(run.history, notes.SUMMARY, HealthSummary)
     if baseline is None or summary is None:
         return None
     checked, not_checked = [], []
@@ -30,14 +30,14 @@ def verification_of(run: Contents) -> VerificationShape | None:
         checked.append(
             f"{count(summary.nodes, 'node')} and {count(summary.workloads, 'workload')}, against the baseline"
         )
-    own_checks = (step.params.custom for step in run.plan.steps_of(HealthGate.Params) if step.id in run.previous)
+    own_checks = (step.params.custom for step in run.plan.steps_of(HealthGate.Params) if step.id in run.history)
     if checks := next(filter(None, own_checks), () if summary.not_compared else baseline.checks):
         checked.append(f"health checks: {check_names(checks)}")
 
     passed: dict[tuple[str, ...], list[str]] = {}
     limited: dict[str, list[str]] = {}
-    for node in sorted(notes.noted_nodes(run.previous, notes.PROBED)):
-        probe = read_facts(run.previous[notes.PROBED + node], NodeProbe)
+    for node in sorted(notes.noted_nodes(run.history, notes.PROBED)):
+        probe = read_facts(run.history[notes.PROBED + node], NodeProbe)
         if probe.passed:
             passed.setdefault(probe.passed, []).append(node)
         if probe.not_checked:
@@ -46,7 +46,7 @@ def verification_of(run: Contents) -> VerificationShape | None:
     not_checked += [f"probe on {names(nodes, 3)}: {why}" for why, nodes in limited.items()]
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
-    gone = sorted({*notes.noted_nodes(run.previous, notes.DELETED), *summary.deleted})
+    gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})
     deleted = [f"{node}: deleted during the run" for node in gone]
     return VerificationShape(checked=checked, ignored=[*deleted, *summary.ignored], not_checked=not_checked)
 

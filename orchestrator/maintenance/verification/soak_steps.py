@@ -7,7 +7,7 @@ from typing import Any
 
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.errors import ApiNotFound
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.probe.prober import sample_of
@@ -31,7 +31,7 @@ class Soak(RunOnce):
         soak_s: float
         recovery_s: float | None = None  # how long a problem may last; None for the step's whole timeout
 
-    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         return Needed(f"the cluster must stay healthy for {elapsed(step.params.soak_s)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
@@ -71,7 +71,7 @@ class Soak(RunOnce):
         except ApiNotFound:
             return [Regression(step.node, f"{step.node} was deleted, so it proves nothing")]
         gate = self.tools.shared(HealthGate, self.tools)
-        decision = gate.decide(gate.probe(writer, step), step, run.previous())
+        decision = gate.decide(gate.probe(writer, step), step, run.history())
         if not isinstance(decision, Done):
             return [Regression("", decision.why)]
         return verifier.compare() or verifier.probe(canary)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
-from orchestrator.engine.plan import Decision, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.custom_checks.ask import first_results
@@ -50,7 +50,7 @@ class RecordBaseline(RunOnce):
         displaced: tuple[str, ...] = ()
         earlier: RunBaseline | None = None  # that of the run which this one repeats or reverses
 
-    def decide(self, facts: StepFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         probes = step.params.probes_enabled and step.params.probed
         return Needed("nodes and workloads" + (", and what a probe pod can reach" if probes else ""))
 
@@ -124,7 +124,7 @@ class ProbeNode(RunOnce):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
         return ChangedNodes(changed_nodes=(step.node,))
 
-    def decide(self, facts: ChangedNodes, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: ChangedNodes, step: Step[Params], history: History) -> Decision:
         return Needed("a new pod must start, and reach other nodes, DNS and a new Service")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
@@ -155,14 +155,14 @@ class VerifyCluster(RunOnce):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
         return ChangedNodes(changed_nodes=step.params.changed)
 
-    def decide(self, facts: ChangedNodes, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: ChangedNodes, step: Step[Params], history: History) -> Decision:
         return Needed("compare all nodes and workloads with the baseline")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         writer.reload_credentials()
         verifier = Verifier(writer, run, self.tools, affects_all=step.params.probes_sample)
         for node in step.params.changed:
-            latest = recorded(run.previous(), notes.PROBED + node, NodeProbe)
+            latest = recorded(run.history(), notes.PROBED + node, NodeProbe)
             if latest and latest.step in step.params.probes:
                 verifier.passed_nodes.add(node)
 

@@ -35,7 +35,7 @@ def run_probes(
 ) -> dict[str, ProbeResult]:
     """Probe nodes once, with a note in the journal for as long as the objects may exist."""
     owner = probe_owner(run.run, run.step.id)
-    if not nodes and not may_have_objects(run.previous(), owner):
+    if not nodes and not may_have_objects(run.history(), owner):
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
     timeout_s = run.step.timeout_s or _NO_TIMEOUT_S
@@ -60,12 +60,12 @@ class Verifier:
         self._run = run
         self._restarts = tools.shared(RestartWatch)
         self._began = run.clock.now()
-        previous = run.previous()
-        self.baseline = notes.baseline_of(previous) or RunBaseline()
+        history = run.history()
+        self.baseline = notes.baseline_of(history) or RunBaseline()
         affected = self.baseline.health.nodes if affects_all and self.baseline.health else ()
         self._expected = RunScope(
-            changed_nodes=notes.changed_nodes(previous).union(affected),
-            accepted=accepted_in(previous),
+            changed_nodes=notes.changed_nodes(history).union(affected),
+            accepted=accepted_in(history),
             displaced=self.baseline.displaced,
         )
         self.summary = HealthSummary(not_compared=self.baseline.unread)
@@ -128,8 +128,8 @@ class Verifier:
             return False
         if not self._passed_anywhere.isdisjoint(result.failed):
             return False
-        patience_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
-        return self._run.clock.now() - self._began >= patience_s and may_be_blocked_by_policy(self._writer)
+        retry_timeout_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
+        return self._run.clock.now() - self._began >= retry_timeout_s and may_be_blocked_by_policy(self._writer)
 
     def _pass(self, node: str, result: ProbeResult) -> None:
         before = self.baseline.probes or {}

@@ -38,7 +38,7 @@ def test_a_new_journal_has_the_plan_on_disk_before_anything_else(place):
         contents = read(place)
 
     assert (contents.run, contents.plan.digest(), contents.meta) == ("run-1", PLAN.digest(), {"owner": "ann@laptop"})
-    assert (contents.previous, contents.done, contents.state, contents.started) == ({}, frozenset(), "stopped", 1000.5)
+    assert (contents.history, contents.done, contents.state, contents.started) == ({}, frozenset(), "stopped", 1000.5)
 
 
 def test_an_opened_journal_knows_what_was_found_and_what_is_finished(place):
@@ -48,7 +48,7 @@ def test_an_opened_journal_knows_what_was_found_and_what_is_finished(place):
         record.started("a/dust", {"pods": ()})
 
     with Journal.open(place) as record:
-        assert record.previous == {"a/sweep": {"pods": ["x", "y"]}, "a/dust": {"pods": []}}
+        assert record.history == {"a/sweep": {"pods": ["x", "y"]}, "a/dust": {"pods": []}}
         assert record.done == {"a/sweep"}
         assert record.plan.digest() == PLAN.digest()
 
@@ -56,10 +56,10 @@ def test_an_opened_journal_knows_what_was_found_and_what_is_finished(place):
 def test_facts_are_the_same_before_and_after_a_restart(place):
     with created(place) as record:
         record.started("a/sweep", {"pods": ("x", "y")})
-        before = record.previous
+        before = record.history
 
     with Journal.open(place) as record:
-        assert record.previous == before
+        assert record.history == before
 
 
 def test_only_what_was_found_the_first_time_is_kept(place):
@@ -67,7 +67,7 @@ def test_only_what_was_found_the_first_time_is_kept(place):
         record.started("a/sweep", {"done": False})
         record.started("a/sweep", {"done": True})
 
-    assert read(place).previous == {"a/sweep": {"done": False}}
+    assert read(place).history == {"a/sweep": {"done": False}}
 
 
 @pytest.mark.parametrize(
@@ -330,12 +330,12 @@ def test_partly_written_record_is_removed_and_stops_the_run(place):
             record.started("a/sweep", {})
 
         assert (place / FILE).read_bytes() == before
-        assert record.previous == {}
+        assert record.history == {}
         assert "resume" in raised.value.remedy
 
         disk.full = False
         record.started("a/sweep", {})
-    assert set(read(place).previous) == {"a/sweep"}
+    assert set(read(place).history) == {"a/sweep"}
 
 
 def test_a_step_whose_end_could_not_be_written_is_not_finished(place):

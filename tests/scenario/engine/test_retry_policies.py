@@ -56,7 +56,7 @@ def test_a_policy_gives_up_when_its_time_is_up_and_not_much_before(clock, policy
     with pytest.raises(ApiUnreachable):
         retry.call(policy, failing(math.inf), clock=clock)
 
-    assert policy.give_up_s - policy.most_s <= clock.now() < policy.give_up_s
+    assert policy.give_up_s - policy.max_s <= clock.now() < policy.give_up_s
 
 
 def test_giving_up_says_how_often_and_how_long_it_was_tried(clock):

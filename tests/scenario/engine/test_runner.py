@@ -13,7 +13,7 @@ from orchestrator.engine import runner
 from orchestrator.engine.actions import Wait
 from orchestrator.engine.journal import FILE, Journal, read
 from orchestrator.engine.lease import LeaseRecord
-from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import (
     ApiForbidden,
@@ -188,7 +188,7 @@ def test_the_facts_as_found_are_kept_for_every_step_also_a_skipped_one(bench):
 
     bench.start(plan(["a: sweep dust"]))
 
-    assert {step: facts["done"] for step, facts in read(bench.place).previous.items()} == {
+    assert {step: facts["done"] for step, facts in read(bench.place).history.items()} == {
         "a/sweep": True,
         "a/dust": False,
     }
@@ -483,7 +483,7 @@ def test_the_second_request_to_stop_leaves_a_wait_at_once(bench):
 def test_reason_that_follows_another_at_once_still_reaches_the_console(bench):
     class Gate(Deed, Wait):
         def decide(self, facts, step, previous):
-            decision = super().decide(facts, step, previous)
+            decision = super().decide(facts, step, History(previous))
             return Needed("refused" if bench.clock.now() < 2 else "informer-sync") if previous and late() else decision
 
     def late():
@@ -508,7 +508,7 @@ def test_a_wait_that_ends_on_request_says_what_it_waited_for(bench):
             if bench.room.changes:
                 bench.stop.request()
                 bench.stop.request()
-            return super().decide(facts, step, previous)
+            return super().decide(facts, step, History(previous))
 
     bench.deeds = {"deed.do": Awaited()}
     bench.room.shows_after_s = {"a/sweep": 40.0}
@@ -640,7 +640,7 @@ def test_what_was_found_first_stays_on_record_when_a_step_is_done_again(bench):
     bench.resume()
 
     assert bench.room.changes == ["a/sweep", "a/polish"]
-    assert read(bench.place).previous["a/sweep"]["done"] is True
+    assert read(bench.place).history["a/sweep"]["done"] is True
 
 
 # ---- looking only -----------------------------------------------------------------------------------------------
@@ -736,7 +736,7 @@ def test_a_cluster_that_another_run_holds_is_left_alone(bench):
 
     assert bench.room.looks == {}
     assert bench.leases.record.holder == "bob@desk"
-    assert read(bench.place).previous == {}
+    assert read(bench.place).history == {}
 
 
 def test_a_run_that_lost_the_lease_starts_no_further_step(bench):

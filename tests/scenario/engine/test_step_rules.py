@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.engine.actions import Converge, Wait
-from orchestrator.engine.plan import Needed
+from orchestrator.engine.plan import History, Needed
 from tests.fakes.crash import Life
 from tests.fakes.simulation import kubeadm_cluster
 from tests.fakes.step_rules import CheckedActions
@@ -37,6 +37,6 @@ def test_step_that_did_nothing_has_to_be_applied_again(again, expected):
     action = checked(Converge, stalled, apply=lambda _: None, again=again)
 
     action.apply(None, STEP, None, None)
-    action.decide(None, STEP, {})
+    action.decide(None, STEP, History())
 
     assert stalled == expected

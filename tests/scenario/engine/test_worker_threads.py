@@ -9,7 +9,7 @@ import pytest
 from orchestrator.engine.parallel import TaskFailed, Workers
 
 #: Far more than anything here takes: only a test that fails waits for it.
-PATIENCE_S = 60.0
+RETRY_TIMEOUT_S = 60.0
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def workers():
 
 
 def taken(workers, count):
-    return [workers.take(PATIENCE_S) for _ in range(count)]
+    return [workers.take(RETRY_TIMEOUT_S) for _ in range(count)]
 
 
 class Source:
@@ -73,7 +73,7 @@ def test_a_thread_continues_after_work_that_failed():
 def test_all_workers_run_in_parallel(workers):
     together = threading.Barrier(3)
     for i in range(3):
-        workers.submit(str(i), lambda: together.wait(PATIENCE_S))
+        workers.submit(str(i), lambda: together.wait(RETRY_TIMEOUT_S))
 
     assert sorted(taken(workers, 3)) == [0, 1, 2]
 
@@ -86,7 +86,7 @@ def test_parallel_tasks_are_limited_to_the_number_of_workers(workers):
         with lock:
             running.append(1)
             most.append(len(running))
-        full.wait(PATIENCE_S)
+        full.wait(RETRY_TIMEOUT_S)
         with lock:
             running.pop()
         return "done"
@@ -103,7 +103,7 @@ def test_threads_are_started_only_for_work_that_is_there():
     with Workers(50) as workers:
         for _ in range(20):
             workers.submit("who", threading.current_thread)
-            threads.add(workers.take(PATIENCE_S))
+            threads.add(workers.take(RETRY_TIMEOUT_S))
 
     assert len(threads) == 1
 
@@ -146,8 +146,8 @@ def test_exit_closes_the_sources_and_stops_the_threads():
         found = taken(workers, 2)
 
     worker = next(item for item in found if isinstance(item, threading.Thread))
-    worker.join(PATIENCE_S)
-    source.thread.join(PATIENCE_S)
+    worker.join(RETRY_TIMEOUT_S)
+    source.thread.join(RETRY_TIMEOUT_S)
     assert source.left.is_set()
     assert not worker.is_alive()
     assert not source.thread.is_alive()

@@ -23,7 +23,7 @@ def reading(tmp_path):
         api = ResourceApi(groups, objects, **settings)
         api.__enter__()
         started.append(api)
-        return api, ApiObjects(api.session(tmp_path), FakeClock(), NullSink(), patience_s=5.0)
+        return api, ApiObjects(api.session(tmp_path), FakeClock(), NullSink(), retry_timeout_s=5.0)
 
     yield start
     for api in started:

@@ -22,7 +22,7 @@ apiserver_request_total{code="200"} 12
 
 @pytest.fixture
 def reader(server, clock, tmp_path):
-    return KubeMaintenance(server.session(tmp_path), clock, Recorder(), patience_s=1.0)
+    return KubeMaintenance(server.session(tmp_path), clock, Recorder(), retry_timeout_s=1.0)
 
 
 AT = 1795514400.0

@@ -29,7 +29,7 @@ def sink():
 
 @pytest.fixture
 def reader(server, clock, sink, tmp_path):
-    return ApiReader(server.session(tmp_path), clock, sink, patience_s=60.0)
+    return ApiReader(server.session(tmp_path), clock, sink, retry_timeout_s=60.0)
 
 
 @pytest.mark.parametrize(
@@ -77,13 +77,13 @@ def test_a_server_that_refuses_connections_is_waited_for(server, reader, clock):
     [(said(429, "busy", Retry_After=7), 7.0), (said(503, "starting", Retry_After=3), 3.0)],
     ids=["429", "503"],
 )
-def test_a_pause_that_the_server_asks_for_is_kept(server, reader, clock, answer, least_s):
+def test_a_pause_that_the_server_asks_for_is_kept(server, reader, clock, answer, min_s):
     server.on("GET", NODE, answer, ok(wire.node()))
 
     reader.node("n1")
 
     assert len(clock.slept) == 1
-    assert least_s <= clock.slept[0] <= least_s * 1.2
+    assert min_s <= clock.slept[0] <= min_s * 1.2
 
 
 @pytest.mark.parametrize(
@@ -184,7 +184,7 @@ def test_success_resets_the_wait_for_a_starting_server(server, reader, clock):
 
 def test_silent_server_times_out(server, clock, sink, tmp_path):
     server.on("GET", NODE, Silence())
-    reader = ApiReader(server.session(tmp_path), clock, sink, patience_s=0.15)
+    reader = ApiReader(server.session(tmp_path), clock, sink, retry_timeout_s=0.15)
 
     with pytest.raises(ApiUnreachable, match=server.url) as caught:
         reader.node("n1")
@@ -196,7 +196,7 @@ def test_silent_server_times_out(server, clock, sink, tmp_path):
 def test_one_of_several_servers_that_never_answers_leaves_time_to_ask_another(server, sink, tmp_path):
     """As behind a load balancer that has not seen yet that the etcd of one is gone."""
     server.on("GET", NODE, Silence(), ok(wire.node()))
-    reader = ApiReader(server.session(tmp_path), SystemClock(), sink, patience_s=2.0)
+    reader = ApiReader(server.session(tmp_path), SystemClock(), sink, retry_timeout_s=2.0)
 
     assert reader.node("n1").name == "n1"
 

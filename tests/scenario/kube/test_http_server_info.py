@@ -23,7 +23,7 @@ NOON = 1_785_585_600.0
 
 @pytest.fixture
 def about(server, tmp_path):
-    return ServerInfo(server.session(tmp_path), FakeClock(NOON), patience_s=2.0)
+    return ServerInfo(server.session(tmp_path), FakeClock(NOON), retry_timeout_s=2.0)
 
 
 def dated(answer, date):
@@ -88,7 +88,7 @@ def test_silent_server_times_out(server, tmp_path):
     server.on("GET", "/version", Silence())
 
     with pytest.raises(ApiUnreachable, match="no response"):
-        ServerInfo(server.session(tmp_path), FakeClock(), patience_s=0.15).server()
+        ServerInfo(server.session(tmp_path), FakeClock(), retry_timeout_s=0.15).server()
 
 
 def test_expiry_of_an_expired_serving_certificate_is_read(tmp_path):

@@ -12,7 +12,7 @@ from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.model import PodList
 from orchestrator.kube.wirepods import PodObject
 from tests.fakes import wire
-from tests.fakes.server import PATIENCE_S, HangUp, Stream, ok, page, said
+from tests.fakes.server import RETRY_TIMEOUT_S, HangUp, Stream, ok, page, said
 from tests.fakes.sink import Recorder
 from tests.fakes.time import FakeClock
 
@@ -23,7 +23,7 @@ NOTHING = PodList((), "100")
 
 @pytest.fixture
 def reader(server, tmp_path):
-    return ApiReader(server.session(tmp_path), FakeClock(), Recorder(), patience_s=1.0)
+    return ApiReader(server.session(tmp_path), FakeClock(), Recorder(), retry_timeout_s=1.0)
 
 
 def listed(*objects):
@@ -152,9 +152,9 @@ def test_leaving_the_context_from_another_thread_ends_the_iterator(server, reade
 
     reader = threading.Thread(target=follow, args=(source.__enter__(),))
     reader.start()
-    assert stream.opened.wait(PATIENCE_S)
+    assert stream.opened.wait(RETRY_TIMEOUT_S)
     source.__exit__(None, None, None)
-    reader.join(PATIENCE_S)
+    reader.join(RETRY_TIMEOUT_S)
 
     assert not reader.is_alive()
     assert ended == ["end"]

@@ -70,7 +70,7 @@ def executed_kinds():
         step.action
         for run in runs.journals()
         for step in run.plan.steps()
-        if step.id in run.previous or (step.action in CHECKS and step.id in run.done)
+        if step.id in run.history or (step.action in CHECKS and step.id in run.done)
     }
 
 

@@ -53,7 +53,7 @@ def test_missing_container_is_an_unreachable_host(runtime, complaint):
 
 def test_missing_runtime_is_reported_without_retries():
     clock = FakeClock()
-    host = machine(ContainerTransport("kind-worker", "no-such-runtime"), patience_s=30, clock=clock)
+    host = machine(ContainerTransport("kind-worker", "no-such-runtime"), retry_timeout_s=30, clock=clock)
 
     with pytest.raises(HostLacks, match="no-such-runtime") as caught:
         host.run(["true"], timeout_s=LONG_S)
@@ -75,7 +75,7 @@ def test_unavailable_daemon_is_reported_without_retries(runtime, complaint):
     transport = ContainerTransport("kind-worker", runtime(f"echo '{complaint}' >&2; exit 1"))
 
     with pytest.raises(HostLacks, match="connect") as caught:
-        machine(transport, patience_s=30, clock=clock).run(["true"], timeout_s=LONG_S)
+        machine(transport, retry_timeout_s=30, clock=clock).run(["true"], timeout_s=LONG_S)
 
     assert clock.slept == []
     assert "DOCKER_HOST" in caught.value.remedy

@@ -44,7 +44,7 @@ def host(tmp_path, server):
     config = tmp_path / "config"
     files = {"IdentityFile": tmp_path / "id", "UserKnownHostsFile": tmp_path / "known_hosts"}
     config.write_text(settings("node-1", server.port, **files))
-    made = over_ssh(config, patience_s=5.0)
+    made = over_ssh(config, retry_timeout_s=5.0)
     yield made
     made.close()
 

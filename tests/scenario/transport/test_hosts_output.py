@@ -32,14 +32,14 @@ def test_memory_does_not_grow_with_what_a_detached_command_says(tmp_path):
             clock=SystemClock(),
             on_line=heard,
         )
-        most_bytes = tracemalloc.get_traced_memory()[1]
+        max_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
 
     assert (done.rc, reported) == (0, LINES * LINE + len("the end\n"))
     assert (done.stdout[:10], done.stdout[-10:]) == (b"xxxxxxxxxx", b"x\nthe end\n")
     assert len(done.stdout) <= 2 * KEEP_BYTES
-    assert most_bytes < 30_000_000
+    assert max_bytes < 30_000_000
 
 
 def test_output_within_the_limit_is_kept():

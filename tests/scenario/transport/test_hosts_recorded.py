@@ -125,7 +125,7 @@ def test_records_of_a_resumed_run_follow_those_before(host, tmp_path, events):
 
 
 def test_pool_shares_hosts_and_closes_them_on_exit(tmp_path):
-    with HostPool(SshConfig(tmp_path / "none", None), Secrets(), SystemClock(), patience_s=0) as pool:
+    with HostPool(SshConfig(tmp_path / "none", None), Secrets(), SystemClock(), retry_timeout_s=0) as pool:
         one = pool.host(SshLocation("node-1", "10.0.0.1"))
 
         assert pool.host(SshLocation("node-1", "10.0.0.1")) is one

@@ -213,7 +213,7 @@ def test_a_host_that_does_not_answer_is_tried_for_a_while(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
     clock = FakeClock()
-    host = over_ssh(configured(tmp_path, "node-1", port), clock=clock, patience_s=30.0)
+    host = over_ssh(configured(tmp_path, "node-1", port), clock=clock, retry_timeout_s=30.0)
 
     with pytest.raises(HostUnreachable, match=r"node-1 .*refused"):
         hello(host)
@@ -251,7 +251,7 @@ def test_retries_open_at_most_five_connections_in_30_seconds(tmp_path):
     config.write_text(settings("node-1", 22, ProxyCommand=f"sh -c 'echo attempt >> {attempts}'"))
 
     with pytest.raises(HostUnreachable):
-        hello(over_ssh(config, patience_s=30.0, clock=FakeClock()))
+        hello(over_ssh(config, retry_timeout_s=30.0, clock=FakeClock()))
 
     assert len(attempts.read_text().split()) == 5
 
@@ -290,7 +290,7 @@ def test_host_that_refuses_connections_counts_as_up(tmp_path, config, server):
 def test_silent_host_is_tried_once(tmp_path):
     path, clock = tmp_path / "config", FakeClock()
     path.write_text(settings("node-1", 22, UserKnownHostsFile="none").replace("127.0.0.1", "no-such-host.invalid"))
-    host = over_ssh(path, patience_s=30.0, clock=clock)
+    host = over_ssh(path, retry_timeout_s=30.0, clock=clock)
 
     assert not host.ask_whether_up().alive
     assert clock.slept == []
@@ -320,7 +320,7 @@ def test_a_jump_that_breaks_under_a_command_is_noticed_at_once(tmp_path, server,
     with FakeSshd(accepts={key.asbytes()}) as first:
         (tmp_path / "known_hosts").write_text(server.known + first.known)
         configured(tmp_path, "first", first.port)
-        host = over_ssh(configured(tmp_path, "far", server.port, ProxyJump="first"), "far", patience_s=5.0)
+        host = over_ssh(configured(tmp_path, "far", server.port, ProxyJump="first"), "far", retry_timeout_s=5.0)
         reported = threading.Event()
         cutting = threading.Thread(target=lambda: reported.wait(LONG_S) and first.cut(), daemon=True)
         cutting.start()
@@ -406,7 +406,7 @@ def test_host_that_allows_no_sessions_is_reported(config, server):
 @pytest.mark.parametrize("repeatable", [False, True])
 def test_a_connection_that_breaks_under_a_command_is_raised_unless_it_may_be_repeated(config, server, repeatable):
     reported = threading.Event()
-    host = over_ssh(config, patience_s=20.0 if repeatable else 0.0)
+    host = over_ssh(config, retry_timeout_s=20.0 if repeatable else 0.0)
     threading.Thread(target=lambda: reported.wait(LONG_S) and server.cut(), daemon=True).start()
     argv = ["sh", "-c", "echo begun; sleep 0.4; echo done"]
     how = {"timeout_s": LONG_S, "repeatable": repeatable, "on_line": lambda _: reported.set()}
@@ -465,7 +465,7 @@ def test_closed_subsystem_returns_eof(config, server):
 
 def test_missing_subsystem_is_reported_without_retries(config, server):
     clock = FakeClock()
-    host = over_ssh(config, patience_s=20.0, clock=clock)
+    host = over_ssh(config, retry_timeout_s=20.0, clock=clock)
 
     with pytest.raises(HostLacks, match=r"^node-1: .* sftp$") as caught:
         host.converse("sftp", greeted, silence_s=LONG_S)
@@ -485,7 +485,7 @@ def test_subsystem_session_is_retried_after_a_lost_connection(config, server):
             server.cut()
         return greeted(stream)
 
-    assert over_ssh(config, patience_s=20.0).converse("echo", talk, silence_s=LONG_S) == b"hello\n"
+    assert over_ssh(config, retry_timeout_s=20.0).converse("echo", talk, silence_s=LONG_S) == b"hello\n"
     assert len(held) == 2
 
 
@@ -529,7 +529,7 @@ def test_server_that_allows_no_commands_is_reported_without_retries(config, serv
     clock = FakeClock()
 
     with pytest.raises(HostLacks, match="commands"):
-        hello(over_ssh(config, patience_s=20.0, clock=clock))
+        hello(over_ssh(config, retry_timeout_s=20.0, clock=clock))
 
     assert not clock.slept
 

@@ -14,7 +14,7 @@ from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.options import (
-    PATIENCE_S,
+    RETRY_TIMEOUT_S,
     Common,
     DryRunChoice,
     From,
@@ -309,4 +309,4 @@ def pin(
 
 
 def _repository(source: list[str] | None, common: Common, **reading: Any) -> Repository:
-    return Repository(application(common, patience_s=PATIENCE_S), source or (), **reading)
+    return Repository(application(common, retry_timeout_s=RETRY_TIMEOUT_S), source or (), **reading)

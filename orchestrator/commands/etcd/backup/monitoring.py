@@ -51,7 +51,7 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
             write_failure(app, attempt, err)
         raise
     # Resuming the run does not fix an incomplete recovery set or a failed drill.
-    incomplete = any(known_problem(step, journalled.previous) for step in plan.steps_of(CheckComplete.Params))
+    incomplete = any(known_problem(step, journalled.history) for step in plan.steps_of(CheckComplete.Params))
     write_metrics(app, attempt, journalled.run, failed=incomplete)
     return outcome
 

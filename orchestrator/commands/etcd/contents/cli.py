@@ -10,7 +10,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import PATIENCE_S, Common, From, Identity
+from orchestrator.cli.options import RETRY_TIMEOUT_S, Common, From, Identity
 from orchestrator.cli.output import say, show
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.contents import output as report
@@ -64,7 +64,7 @@ def diff(
         raise BadUsage(
             "pass either a second snapshot or --live", remedy=suggest.orchestrator("etcd diff", before, "--live")
         )
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     repository = Repository(app, source or (), identities=identity or ())
     most = None if everything or not common.output.for_people else report.MAX_ROWS
     wanted = report.ChangeFilter(namespace, kind, everything, most)

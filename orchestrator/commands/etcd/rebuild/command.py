@@ -79,7 +79,7 @@ def prepare(
         source = _read_snapshot(library, snapshot, name, identities)
         file, recovery = _read_recovery_set(library, recovery_set, source, name, identities)
         members = _members(source, onto)
-        planes = [
+        control_planes = [
             ControlPlane(m.name, m.name, m.peer, recovery.info.data, m.address, provider_id_for(recovery.info, m.name))
             for m in members
         ]
@@ -92,7 +92,7 @@ def prepare(
                 warnings += require_keys_in_set(recovery, path, trailer=library.trailer)
         for member in members:  # raises if a file cannot be rewritten for this node
             recovery_archive.pack_for_node(recovery, member, members, "/tmp")  # noqa: S108
-        app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in planes])
+        app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in control_planes])
         say(f"Checking {count(len(members), 'machine')}")
         _check_machines(app, recovery, source, members, name)
         upload = BringFiles.Params(
@@ -106,9 +106,11 @@ def prepare(
         )
         token = f"rebuilt-{secrets.token_hex(8)}"
         data = RestoreMemberData.Params(
-            cluster=initial_cluster(planes), token=token, bump=RAISED, trailer=library.trailer
+            cluster=initial_cluster(control_planes), token=token, bump=RAISED, trailer=library.trailer
         )
-        plan = planner.rebuild(planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED)
+        plan = planner.rebuild(
+            control_planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED
+        )
         summary = rebuild_summary(plan, source.shown, source.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(name, plan, warnings, summary)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from orchestrator.commands.etcd.rebuild import steps
 from orchestrator.commands.etcd.restore.plan import FILE_S, ControlPlaneBuilder
-from orchestrator.engine.plan import Plan, Previous, Step
+from orchestrator.engine.plan import History, Plan, Step
 from orchestrator.maintenance.backups.steps import UnstageFiles
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods
 from orchestrator.maintenance.rolling.steps import TidyHost
@@ -23,7 +23,7 @@ UNDO_S = 300.0
 
 
 def rebuild(
-    planes: Sequence[ControlPlane],
+    control_planes: Sequence[ControlPlane],
     upload: steps.BringFiles.Params,
     data: steps.RestoreMemberData.Params,
     *,
@@ -34,7 +34,7 @@ def rebuild(
 
     `snapshot` is the name to display. `revision` is what the members must reach afterwards.
     """
-    build = ControlPlaneBuilder(upload.plan, planes)
+    build = ControlPlaneBuilder(upload.plan, control_planes)
 
     def prepare(node: str) -> Iterator[Step[Any]]:
         yield build.step(node, upload, UPLOAD_S)
@@ -42,29 +42,33 @@ def rebuild(
         yield build.step(node, data, DATA_S)
         yield build.step(node, steps.StartKubelet.Params(), KUBELET_S)
 
-    build.wave(*(prepare(plane.name) for plane in planes))
+    build.wave(*(prepare(control_plane.name) for control_plane in control_planes))
     build.start_all(revision)
     build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
-    build.on_first(steps.WaitForNodes.Params(planes=tuple(plane.name for plane in planes)), NODES_S)
+    build.on_first(
+        steps.WaitForNodes.Params(expected_nodes=tuple(control_plane.name for control_plane in control_planes)), NODES_S
+    )
     build.clean_up()
     return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove what a rebuild installed. Data that etcd ran on is moved aside, because no backup has the later writes."""
     uploads = list(plan.steps_of(steps.BringFiles.Params))
-    if not any(step.id in previous for step in uploads):
+    if not any(step.id in history for step in uploads):
         return Plan("release", f"release {run}", ())
     first = uploads[0].params
-    planes = tuple(ControlPlane(s.node, "", "", s.params.data, s.params.address, s.params.provider) for s in uploads)
-    build = ControlPlaneBuilder(first.plan, planes, of_run=run)
-    started = any(step.id in previous for step in plan.steps_of(StartStaticPods.Params))
+    control_planes = tuple(
+        ControlPlane(s.node, "", "", s.params.data, s.params.address, s.params.provider) for s in uploads
+    )
+    build = ControlPlaneBuilder(first.plan, control_planes, of_run=run)
+    started = any(step.id in history for step in plan.steps_of(StartStaticPods.Params))
     removal = steps.UndoRebuild.Params(keep=started, cluster_name=first.cluster_name)
 
     def remove(node: str) -> Iterator[Step[Any]]:
         yield build.step(node, removal, UNDO_S)
         yield build.step(node, TidyHost.Params(), FILE_S)
 
-    build.wave(*(remove(plane.name) for plane in planes))
+    build.wave(*(remove(control_plane.name) for control_plane in control_planes))
     build.on_first(UnstageFiles.Params(), FILE_S)
     return build.plan("release", f"release {run}")

@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -15,7 +17,7 @@ from orchestrator.commands.etcd.rebuild.facts import KUBELETS, REBUILD, MachineS
 from orchestrator.commands.etcd.restore.steps import RestoredMemberParams
 from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.host import STATE
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
 from orchestrator.maintenance.backups import recovery_archive
@@ -76,7 +78,7 @@ class BringFiles(MachineStep):
         self._snapshots: dict[str, IO[bytes]] = {}
         self._mutex = threading.Lock()
 
-    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         if facts.own:
             complete = (facts.set or facts.placed) and (facts.snapshot or facts.member)
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
@@ -151,7 +153,7 @@ class PlaceFiles(MachineStep):
     class Params(MachineParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         return Done("installed") if facts.placed else Needed("also creates new certificates and kubeconfigs")
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
@@ -168,7 +170,7 @@ class RestoreMemberData(MachineStep):
     class Params(RestoredMemberParams, frozen=True):
         LOCK = "host"
 
-    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when there is data, because the machine had none before."""
         return Done("restored") if facts.own and facts.member else Needed(f"restore into {step.params.data}")
 
@@ -186,7 +188,7 @@ class StartKubelet(MachineStep):
     class Params(MachineParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when its service is active: it was stopped before its settings were installed."""
         return Done("running") if facts.placed and facts.kubelet_runs else Needed("start the kubelet")
 
@@ -201,7 +203,7 @@ class FinishRebuild(MachineStep):
     class Params(MachineParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         return Done("enabled") if facts.ended else Needed("switch to the certificate that the kubelet renews")
 
 
@@ -215,7 +217,7 @@ class UndoRebuild(MachineStep):
     class Params(MachineParams, frozen=True, kw_only=True):
         keep: bool  # etcd ran on the data, so it is moved aside
 
-    def decide(self, facts: MachineState, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         if not facts.own:
             return Done("nothing is left to remove")
         kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
@@ -232,7 +234,7 @@ class WaitForNodes(Wait):
     label = "wait for kubelets"
 
     class Params(MachineParams, frozen=True, kw_only=True):
-        planes: tuple[str, ...]  # the names of the control plane nodes
+        expected_nodes: tuple[str, ...] = msgspec.field(name="planes")  # the names of the control plane nodes
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         wrong: list[str]  # what is wrong with the control plane nodes
@@ -251,23 +253,23 @@ class WaitForNodes(Wait):
         heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
         if heartbeats is None:
             return self.Facts(wrong=["the API server does not list nodes yet"], silent=[], heard=0)
-        planes = step.params.planes
+        expected_nodes = step.params.expected_nodes
         # Restored Node objects show as Ready, so each kubelet has to renew its lease.
         silent = [h.name for h in heartbeats if h.age_s is None or h.age_s > HEARTBEAT_S]
-        wrong = [f"{name} has no Node object" for name in planes if name not in {h.name for h in heartbeats}]
-        wrong += [f"no heartbeat from {name} yet" for name in silent if name in planes]
+        wrong = [f"{name} has no Node object" for name in expected_nodes if name not in {h.name for h in heartbeats}]
+        wrong += [f"no heartbeat from {name} yet" for name in silent if name in expected_nodes]
         wrong += [
             f"{h.name} is not Ready: {h.why}"
             for h in heartbeats
-            if h.name in planes and h.name not in silent and not h.ready
+            if h.name in expected_nodes and h.name not in silent and not h.ready
         ]
-        workers = [name for name in silent if name not in planes]
+        workers = [name for name in silent if name not in expected_nodes]
         return self.Facts(
             wrong=wrong, silent=workers, heard=len(heartbeats) - len(silent), gave_up=step.id in self._waited
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
-        if not previous:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if not history.has_started:
             return Needed(self.describe(step))
         if facts.wrong:
             return Needed("; ".join(facts.wrong), again=True)

@@ -16,7 +16,17 @@ from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import PATIENCE_S, Common, DryRunChoice, From, Identity, Output, RunId, Snapshot, Trailer
+from orchestrator.cli.options import (
+    RETRY_TIMEOUT_S,
+    Common,
+    DryRunChoice,
+    From,
+    Identity,
+    Output,
+    RunId,
+    Snapshot,
+    Trailer,
+)
 from orchestrator.cli.output import discard, say, warn
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd.rebuild import command as rebuilds
@@ -134,7 +144,7 @@ def restore(
     If all control plane nodes are gone, --onto rebuilds them from the recovery set, on new machines with the same names
     and addresses.
     """
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     if bool(snapshot) == bool(confirm):
         problem = "a snapshot cannot be combined with --confirm" if confirm else "no snapshot was given"
         raise BadUsage(problem, remedy=f"pass `last`, a file, or a name from `{suggest.orchestrator('etcd list')}`")
@@ -196,7 +206,7 @@ def cleanup(run: RunId, *, common: Common) -> None:
     Run this once you have checked the cluster. Afterwards, the restore can no longer be undone. Snapshots are not
     deleted.
     """
-    _delete_old_data(application(common, patience_s=PATIENCE_S), run, common.output, kinds=cleanups.KINDS)
+    _delete_old_data(application(common, retry_timeout_s=RETRY_TIMEOUT_S), run, common.output, kinds=cleanups.KINDS)
 
 
 def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
@@ -301,7 +311,7 @@ def replace_member(
     `orchestrator undo RUN` works until the old member is removed. After that, only `orchestrator resume RUN` does.
     `orchestrator etcd cleanup RUN` deletes the old data.
     """
-    app = application(common, patience_s=PATIENCE_S)
+    app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     if bool(node) == bool(confirm):
         problem = "a node cannot be combined with --confirm" if confirm else "no node was given"
         raise BadUsage(

@@ -102,9 +102,11 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     nodes = etcds.read_nodes(app)
     etcds.refuse_embedded(nodes)
     app.machines.add_nodes(nodes)
-    planes = [n.name for n in nodes if n.control_plane]
-    say(f"Checking {', '.join(planes) or 'the API server and etcd hosts'}")
-    hosts, failed = etcds.add_service_hosts(Topology(app, nodes), *read_hosts(reader, planes, all_may_be_off=True))
+    control_planes = [n.name for n in nodes if n.control_plane]
+    say(f"Checking {', '.join(control_planes) or 'the API server and etcd hosts'}")
+    hosts, failed = etcds.add_service_hosts(
+        Topology(app, nodes), *read_hosts(reader, control_planes, all_may_be_off=True)
+    )
     node = _find_host(node, hosts, failed)
     refuse_unfinished(reader, "etcd replace-member", [node])
     state = _read_state(reader, node, hosts, failed)
@@ -188,16 +190,16 @@ def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
 
 def _find_host(name: str, hosts: Mapping[str, EtcdHost], failed: Mapping[str, str]) -> str:
     """Return the host that has this name, or whose member has it."""
-    planes = [*hosts, *failed]
-    if not planes:
+    control_planes = [*hosts, *failed]
+    if not control_planes:
         raise etcds.no_control_plane({})
-    if name in planes:
+    if name in control_planes:
         return name
     for host in hosts.values():
         if host.service and host.name == name:
             return host.node
-    close = difflib.get_close_matches(name, planes, n=1)
-    hint = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(planes)}"
+    close = difflib.get_close_matches(name, control_planes, n=1)
+    hint = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(control_planes)}"
     raise BadUsage(f'control plane node "{name}" not found', remedy=hint)
 
 

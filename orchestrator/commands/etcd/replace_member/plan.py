@@ -18,7 +18,7 @@ from orchestrator.commands.etcd.restore.plan import (
     last_gates,
 )
 from orchestrator.commands.etcd.steps import DisarmAlarms
-from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
@@ -103,34 +103,34 @@ def _stop(build: PlanBuilder, node: str, clients: tuple[str, ...]) -> str:
     return build.add(node, steps.StopMember.Params(names=("etcd",)), STOP_S)
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Start the old member again. Raise Refused if the journal shows that the list of members has changed.
 
     If the journal does not show it, the first step asks etcd.
     """
-    stopped = [step for step in plan.steps_of(steps.StopMember.Params) if step.id in previous]
+    stopped = [step for step in plan.steps_of(steps.StopMember.Params) if step.id in history]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
         return Plan("release", f"release {run}", ())
     node, member = _member(plan)
-    if _has_changed_members(plan, previous):
+    if _has_changed_members(plan, history):
         raise Refused(
             f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
             remedy=f"complete the run: {suggest.orchestrator('resume', run)}",
         )
     build = _Build(member, of_run=run)
     build.add(node, steps.RequireListedMember.Params(), FILE_S)
-    if any(step.id in previous for step in plan.steps_of(steps.SetDataAside.Params)):
+    if any(step.id in history for step in plan.steps_of(steps.SetDataAside.Params)):
         build.add(node, steps.PutMemberDataBack.Params(), SWAP_S)
     build.add(node, steps.ReturnStaticPods.Params(names=names), START_S)
     build.add(next(plan.steps_of(TakeSnapshot.Params)).node, TidyHost.Params(), FILE_S)
     return build.plan("release", f"release {run}")
 
 
-def _has_changed_members(plan: Plan, previous: Previous) -> bool:
+def _has_changed_members(plan: Plan, history: History) -> bool:
     """Return whether a step has started that follows the removal of the old member, or the addition of the new one."""
-    was_removed = any(step.id in previous and step.params.old for step in plan.steps_of(steps.AddLearner.Params))
-    return was_removed or any(step.id in previous for step in plan.steps_of(steps.StartMember.Params))
+    was_removed = any(step.id in history and step.params.old for step in plan.steps_of(steps.AddLearner.Params))
+    return was_removed or any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
 
 
 def confirm(run: str, plan: Plan) -> Plan:

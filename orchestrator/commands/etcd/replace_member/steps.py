@@ -18,7 +18,7 @@ from orchestrator.cluster.layouts import ask_privately
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.steps import WaitForQuorum
 from orchestrator.engine.actions import StepContext
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.components import static_pod_steps as static_pods
 from orchestrator.maintenance.components.static_pod_steps import Arguments, StaticPodFacts
@@ -109,8 +109,8 @@ class SetDataAside(MemberHostStep):
     class Params(MemberParams, frozen=True):
         stopped: str  # the id of the step that stopped etcd
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
-        if facts.there and not facts.member and (facts.before or previous):
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
+        if facts.there and not facts.member and (facts.before or history.has_started):
             return Done("the old data was moved aside" if facts.before else "there is no old data")
         return static_pods.needed_unless_running(
             facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
@@ -134,7 +134,7 @@ class RemoveMember(MemberListStep):
         runs = "etcd" in host.processes or "etcd" in host.manifests
         return self.Facts(**msgspec.structs.asdict(read_member_list(reader, step)), runs=runs)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
         if blocked := without_quorum(facts):
             return blocked
@@ -151,7 +151,7 @@ class RemoveMember(MemberListStep):
         """Remove them, after a last check: the facts may be a second or two old."""
         drop_cached_facts(writer, step.node, *step.params.others)
         facts = self.probe(writer, step)
-        decision = self.decide(facts, step, {})
+        decision = self.decide(facts, step, History())
         if isinstance(decision, Blocked):
             raise Refused(decision.why, remedy=decision.remedy)
         for member in facts.old:
@@ -167,7 +167,7 @@ class AddLearner(MemberListStep):
     class Params(MemberParams, frozen=True):
         removed: str  # the id of the step that removed the old member
 
-    def decide(self, facts: MemberListFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         if facts.new:
@@ -197,7 +197,7 @@ class UpdateManifest(MemberHostStep):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
         return msgspec.structs.replace(read_member_host(reader, step), listed=read_member_list(reader, step))
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts.listed):
             return blocked
         if not facts.manifest:
@@ -206,7 +206,7 @@ class UpdateManifest(MemberHostStep):
         if not facts.listed.new:
             why = f"{step.node} is not in the member list"
             return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        if previous and joins(facts.manifest, facts.listed.cluster):
+        if history.has_started and joins(facts.manifest, facts.listed.cluster):
             return Done("etcd.yaml lists all members")
         if "etcd" in facts.manifests:
             why = f"{step.node}: etcd.yaml is in the kubelet's directory"
@@ -235,14 +235,14 @@ class JoinByUnit(MemberHostStep):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> MemberHostFacts:
         return msgspec.structs.replace(read_member_host(reader, step), listed=read_member_list(reader, step))
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts.listed):
             return blocked
         then = "--initial-cluster with all members, --initial-cluster-state=existing"
         if not facts.listed.new:
             why = f"{step.node} is not in the member list"
             return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        if previous and facts.joins == facts.listed.cluster:
+        if history.has_started and facts.joins == facts.listed.cluster:
             return Done("a drop-in lists all members")
         return Needed(then, again=True)
 
@@ -265,8 +265,12 @@ class RemoveJoinFiles(MemberHostStep):
     class Params(MemberParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
-        return Needed("the member no longer needs it") if facts.joins or not previous else Done("no drop-in is left")
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
+        return (
+            Needed("the member no longer needs it")
+            if facts.joins or not history.has_started
+            else Done("no drop-in is left")
+        )
 
 
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
@@ -277,12 +281,12 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
         names: tuple[str, ...]  # static pods
         aside: str  # the id of the step that set the data aside; "" for the other static pods
 
-    def decide(self, facts: StaticPodFacts, step: Step[Any], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Any], history: History) -> Decision:
         """Blocked if the new member would find data."""
-        if previous and step.params.aside and facts.member and "etcd" not in facts.manifests:
+        if history.has_started and step.params.aside and facts.member and "etcd" not in facts.manifests:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
             return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
-        return super().decide(facts, step, previous)
+        return super().decide(facts, step, history)
 
 
 class PromoteLearner(MemberListStep):
@@ -297,12 +301,12 @@ class PromoteLearner(MemberListStep):
     class Params(MemberParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MemberListFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         if facts.votes:
             return Done(f"member {facts.new} votes")
-        if not previous:
+        if not history.has_started:
             return Needed("once the new member is in sync")
         if not facts.new:
             return Blocked(
@@ -332,7 +336,7 @@ class RequireListedMember(MemberListStep):
     class Params(MemberParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MemberListFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := without_quorum(facts):
             return blocked
         removed = [member for member in step.params.old if member not in facts.old]
@@ -356,7 +360,7 @@ class PutMemberDataBack(MemberHostStep):
     class Params(MemberParams, frozen=True):
         """No parameters."""
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if not facts.before:
             return Done("the old data is in place")
         return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
@@ -372,7 +376,7 @@ class ReturnStaticPods(MemberHostStep):
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         waiting = [name for name in step.params.names if name in facts.aside]
         returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
         if not waiting and facts.halted:
@@ -393,7 +397,7 @@ class ForgetMemberData(MemberHostStep):
     class Params(MemberParams, frozen=True):
         CONFIRMED = True
 
-    def decide(self, facts: MemberHostFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if not facts.before:
             return Done("there is no old data")
         if "etcd" not in facts.processes:

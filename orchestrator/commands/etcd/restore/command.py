@@ -145,7 +145,7 @@ def prepare(
         static = [name for name, host in everyone.items() if host.servers and SERVERS[0] not in host.units]
         serving = run_all(static, lambda node: parse_api(reader.ask(node, queries.API, "0"))[1] is not None)
         places, apart = app.machines.places(), not any(host.stacked for host in hosts.values())
-        planes = [
+        control_planes = [
             control_plane(host, places[name], api_serves=serving.get(name, False), apart=apart)
             for name, host in everyone.items()
         ]
@@ -158,7 +158,7 @@ def prepare(
             plan=name,
             cluster_name=_cluster_name(app, record, configuration, api_answers=api_answers),
             file=file,
-            cluster=planner.initial_cluster(planes),
+            cluster=planner.initial_cluster(control_planes),
             token=f"restored-{secrets.token_hex(8)}",
             bump=bump,
             trailer=verified.trailer,
@@ -174,7 +174,14 @@ def prepare(
         )
         revision, around = snapshot.revision + bump, recorded_hosts(app, everyone)
         plan = planner.restore(
-            planes, restored, comparison, revision=revision, source=source, hosts=around, moved=moved, version=version
+            control_planes,
+            restored,
+            comparison,
+            revision=revision,
+            source=source,
+            hosts=around,
+            moved=moved,
+            version=version,
         )
         interrupted = downtime.workload_downtime(reader, verified) if api_answers else downtime.UNKNOWN
         summary = restore_summary(plan, verified, interrupted, accepted=options.accept, now=app.clock.wall())
@@ -422,4 +429,4 @@ def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> l
 def failed_early(run: str) -> bool:
     """Return whether a restore failed before etcd started on the restored data, so that it can be undone right away."""
     contents = journal.read(runs.directory(run))
-    return contents.plan.kind == planner.KIND and not planner.begun(contents.plan, contents.previous)
+    return contents.plan.kind == planner.KIND and not planner.begun(contents.plan, contents.history)

@@ -43,13 +43,13 @@ def read_hosts(
     api_answers = cluster.api_answers
     etcds.refuse_embedded(cluster.nodes)
     # With the API, hosts that are not nodes are looked up again below.
-    planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
-    known = [node.name for node in planes]
+    control_planes = [node for node in cluster.nodes if node.control_plane] if api_answers else cluster.control_planes
+    known = [node.name for node in control_planes]
     if api_answers:
         with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
     names = [name for name in known if name not in dead]
-    app.machines.add_nodes([node for node in planes if node.name in names])
+    app.machines.add_nodes([node for node in control_planes if node.name in names])
     say(f"Checking {', '.join(names) or 'the API server and etcd hosts'}")
     hosts = run_all(names, lambda node: _read_host(app.reader, node))
     if (names or not known) and not any(host.stacked for host in hosts.values()):

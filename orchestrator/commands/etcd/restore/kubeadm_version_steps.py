@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
 from orchestrator.maintenance.components.static_pod_steps import HostParams
@@ -79,8 +79,8 @@ class KeepKubeadmVersion(Converge):
         configuration = read_configuration(reader, step.node)
         return self.Facts(stale=configuration is None or step.params.differs_from(configuration))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
-        is_preview = not previous  # a preview reads the current data, not the restored data
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        is_preview = not history.has_started  # a preview reads the current data, not the restored data
         if facts.stale or is_preview:
             return Needed(f"set the version in kubeadm-config to {step.params}")
         return Done(f"kubeadm-config has {step.params}")

@@ -10,7 +10,7 @@ import msgspec
 from orchestrator.cluster.facts.kubeadm import DATA
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
-from orchestrator.engine.plan import P, Plan, PlanBuilder, Previous, Step, StepParams
+from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step, StepParams
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.steps import UnstageFiles
@@ -41,7 +41,7 @@ RAISED = 1_000_000_000
 
 
 def restore(
-    planes: Sequence[ControlPlane],
+    control_planes: Sequence[ControlPlane],
     restored: steps.StageData.Params,
     comparison: steps.CompareStates.Params,
     *,
@@ -60,8 +60,8 @@ def restore(
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
-    build = ControlPlaneBuilder(restored.plan, planes, target=restored.target)
-    places = {restored.target or plane.link or plane.data for plane in planes}
+    build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target)
+    places = {restored.target or control_plane.link or control_plane.data for control_plane in control_planes}
 
     if source:
         servers = () if source in build.servers else build.servers
@@ -72,11 +72,12 @@ def restore(
     build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` next to the live data, while etcd is still up
     build.stop_all()  # API servers and their clients, then etcd
     build.on_members(
-        lambda plane: steps.SwapData.Params(stopped=build.latest(plane.name, StopStaticPods.Params)), SWAP_S
+        lambda control_plane: steps.SwapData.Params(stopped=build.latest(control_plane.name, StopStaticPods.Params)),
+        SWAP_S,
     )
     build.start_all(revision)  # etcd, API servers, their clients
     # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
-    if len(places) == 1 and places != {DATA} and not any(plane.units for plane in planes):
+    if len(places) == 1 and places != {DATA} and not any(control_plane.units for control_plane in control_planes):
         build.on_first(steps.UpdateKubeadmDataDir.Params(path=places.pop()), FILE_S)
     if version:
         build.add(build.servers[0], version, FILE_S)
@@ -88,11 +89,17 @@ def restore(
 class ControlPlaneBuilder(PlanBuilder):
     """Builds waves in which every control plane node performs the same step."""
 
-    def __init__(self, plan: str, planes: Sequence[ControlPlane], *, target: str = "", of_run: str = "") -> None:
+    def __init__(
+        self, plan: str, control_planes: Sequence[ControlPlane], *, target: str = "", of_run: str = ""
+    ) -> None:
         super().__init__(plan=plan, target=target, of_run=of_run)
-        self._planes = {plane.name: plane for plane in planes}
-        self.members = tuple(plane.name for plane in planes if "etcd" in plane.components)
-        self.servers = tuple(plane.name for plane in planes if SERVERS[0] in plane.components)
+        self._control_planes = {control_plane.name: control_plane for control_plane in control_planes}
+        self.members = tuple(
+            control_plane.name for control_plane in control_planes if "etcd" in control_plane.components
+        )
+        self.servers = tuple(
+            control_plane.name for control_plane in control_planes if SERVERS[0] in control_plane.components
+        )
 
     def collect_manifests(self, moved: Mapping[str, Sequence[MovedManifest]]) -> None:
         lanes = []
@@ -126,15 +133,19 @@ class ControlPlaneBuilder(PlanBuilder):
         self.on_first(UnstageFiles.Params(), FILE_S)
 
     def on_members(self, params: StepParams | Callable[[ControlPlane], StepParams], timeout_s: float) -> None:
-        planes = [self._planes[name] for name in self.members]
-        self.wave(*([self.step(p.name, params(p) if callable(params) else params, timeout_s)] for p in planes))
+        control_planes = [self._control_planes[name] for name in self.members]
+        self.wave(*([self.step(p.name, params(p) if callable(params) else params, timeout_s)] for p in control_planes))
 
     def _on_hosts_of(
         self, components: Sequence[str], params: Callable[[ControlPlane, tuple[str, ...]], StepParams], timeout_s: float
     ) -> None:
         """Add a wave of the hosts that have some of these components. `params` gets each host with those it has."""
-        own = ((p, tuple(name for name in components if name in p.components)) for p in self._planes.values())
-        if lanes := [[self.step(plane.name, params(plane, names), timeout_s)] for plane, names in own if names]:
+        own = ((p, tuple(name for name in components if name in p.components)) for p in self._control_planes.values())
+        if lanes := [
+            [self.step(control_plane.name, params(control_plane, names), timeout_s)]
+            for control_plane, names in own
+            if names
+        ]:
             self.wave(*lanes)
 
     def on_first(self, params: StepParams, timeout_s: float) -> None:
@@ -143,16 +154,20 @@ class ControlPlaneBuilder(PlanBuilder):
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
         """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
-            plane = self._planes[node]
+            control_plane = self._control_planes[node]
             own: dict[str, Any] = {
-                "name": plane.member,
-                "peer": plane.peer,
-                "data": plane.data,
-                "link": plane.link,
-                "by_kubelet": plane.api_serves,
+                "name": control_plane.member,
+                "peer": control_plane.peer,
+                "data": control_plane.data,
+                "link": control_plane.link,
+                "by_kubelet": control_plane.api_serves,
             }
             known = {name: value for name, value in own.items() if name in params.__struct_fields__}
-            known |= {"address": plane.address, "provider": plane.provider, "units": plane.units}
+            known |= {
+                "address": control_plane.address,
+                "provider": control_plane.provider,
+                "units": control_plane.units,
+            }
             params = msgspec.structs.replace(params, **known)
         return super().step(node, params, timeout_s, mark or _components_mark(params))
 
@@ -176,26 +191,30 @@ def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[HealthGa
     return (gate(servers, "api"), gate(members, "etcd"))
 
 
-def initial_cluster(planes: Iterable[ControlPlane]) -> str:
+def initial_cluster(control_planes: Iterable[ControlPlane]) -> str:
     """Return the value of `--initial-cluster` for these members."""
-    return ",".join(f"{plane.member}={plane.peer}" for plane in planes if "etcd" in plane.components)
+    return ",".join(
+        f"{control_plane.member}={control_plane.peer}"
+        for control_plane in control_planes
+        if "etcd" in control_plane.components
+    )
 
 
-def begun(plan: Plan, previous: Previous) -> bool:
+def begun(plan: Plan, history: History) -> bool:
     """Return whether etcd was started on the restored data. Until then, a failed restore is undone automatically."""
-    return any(step.id in previous for step in plan.steps_of(StartStaticPods.Params) if "etcd" in step.params.names)
+    return any(step.id in history for step in plan.steps_of(StartStaticPods.Params) if "etcd" in step.params.names)
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
-    if not any(s.id in previous for s in plan.steps() if s.action.startswith("restore.")):
+    if not any(s.id in history for s in plan.steps() if s.action.startswith("restore.")):
         return Plan("release", f"release {run}", ())
-    planes, first = _restored(plan)
-    build = ControlPlaneBuilder(first.plan, planes, target=first.target, of_run=run)
+    control_planes, first = _restored(plan)
+    build = ControlPlaneBuilder(first.plan, control_planes, target=first.target, of_run=run)
     source = next((s.node for s in plan.steps_of(TakeSnapshot.Params)), "")
-    served = begun(plan, previous)
+    served = begun(plan, history)
     # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
-    raised = served and source in {plane.name for plane in planes}
+    raised = served and source in {control_plane.name for control_plane in control_planes}
 
     if served:  # until then nobody could delete the old data
         build.on_members(steps.RequireKeptData.Params(snapshot=bool(source)), FILE_S)
@@ -226,8 +245,8 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
 
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
-    planes, first = _restored(plan)
-    build = ControlPlaneBuilder(first.plan, planes, target=first.target)
+    control_planes, first = _restored(plan)
+    build = ControlPlaneBuilder(first.plan, control_planes, target=first.target)
     build.on_members(steps.ForgetOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
@@ -236,9 +255,11 @@ def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
     """Return the control plane nodes of a restore, and how the first of them was restored."""
     stages = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
     stops = list(plan.steps_of(StopStaticPods.Params))
-    planes = []
+    control_planes = []
     for node, p in {step.node: step.params for step in stops}.items():
         member = (stages[node].name, stages[node].peer) if node in stages else ("", "")
         components = tuple(name for step in stops if step.node == node for name in step.params.names)
-        planes.append(ControlPlane(node, *member, p.data, p.address, p.provider, components=components, units=p.units))
-    return planes, next(iter(stages.values()))
+        control_planes.append(
+            ControlPlane(node, *member, p.data, p.address, p.provider, components=components, units=p.units)
+        )
+    return control_planes, next(iter(stages.values()))

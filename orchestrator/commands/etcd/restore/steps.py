@@ -22,9 +22,9 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
     Plan,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -62,7 +62,7 @@ class CollectManifests(HostStep):
     class Params(HostParams, frozen=True):
         manifests: tuple[tuple[str, str, str], ...]  # component, SHA-256 and path of each
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         known = (*facts.manifests, *facts.aside)
         paths = [path for component, _, path in step.params.manifests if component not in known]
         return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
@@ -100,7 +100,7 @@ class StageData(HostStep):
         file: str  # the decrypted snapshot on this machine
         link: str = ""  # as in `ControlPlane`; plan builders fill it in
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.staged or (facts.before and facts.member):
             return Done("the restored data is ready")
         return Needed(f"restore the snapshot next to {step.params.data}")
@@ -125,7 +125,7 @@ class RaiseRevision(HostStep):
 
         CONFIRMED = False
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.raised or not facts.before:
             return Done("the copy exists" if facts.raised else "there is no old data")
         return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
@@ -159,7 +159,7 @@ class SwapData(HostStep):
     class Params(HostParams, frozen=True):
         stopped: str  # the id of the step that stopped etcd
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.before and not facts.staged and facts.member and facts.pointed:
             return Done(f"swapped; the old data ({size(facts.before_bytes)}) is kept")
         why = "replace the old data with the restored data"
@@ -182,7 +182,7 @@ class ForgetOldData(HostStep):
     class Params(HostParams, frozen=True):
         CONFIRMED = True
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.before and not facts.forgotten:
             return Done("there is no old data")
         if "etcd" not in facts.processes or not facts.pointed:
@@ -238,8 +238,8 @@ class WaitForQuorum(Converge):
         share = max((s.full for s in facts.statuses), default=0.0)
         return self.Facts(wrong=wrong, alarms=list(facts.alarms), share=share)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
-        if not previous:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if not history.has_started:
             return Needed("until every member responds and has the same keys")
         if facts.wrong:
             return Needed("; ".join(facts.wrong[:3]), again=True)
@@ -290,7 +290,7 @@ class CompareStates(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(compared=comparison_path(reader, step.params.plan).is_file())
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("compared") if facts.compared else Needed("compare the old state with the restored one")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -339,7 +339,7 @@ class UpdateKubeadmDataDir(Converge):
         configuration = read_configuration(reader, step.node)
         return self.Facts(path=None if configuration is None else kubeadm.data_dir(configuration))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         path = step.params.path
         if facts.path in ("", path):
             return Done(f"kubeadm-config has {path}" if facts.path else "kubeadm-config has no local etcd")
@@ -363,7 +363,7 @@ class RequireKeptData(HostStep):
     class Params(HostParams, frozen=True):
         snapshot: bool  # one was taken before the restore
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.before and not facts.forgotten:
             return Done("the old data exists")
         if facts.released and not facts.forgotten:
@@ -399,7 +399,7 @@ class FetchOldData(HostStep):
             **msgspec.structs.asdict(super().probe(reader, step)), here=reader.local_file(step.params.file) is not None
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         done = facts.here or not facts.before
         return Done("the old database was downloaded") if done else Needed("needed to raise its revision")
 
@@ -420,7 +420,7 @@ class PutOldDataBack(HostStep):
         raised: bool  # use the copy of the old data that has a higher revision
         served: bool  # etcd ran on the restored data
 
-    def decide(self, facts: StaticPodFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.before and not facts.beside:
             return Done("the old data is in place")
         if not facts.before:

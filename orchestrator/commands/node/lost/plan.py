@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.commands.node.lost.steps import Follow, TakeBack, TakeOut
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, read_facts
+from orchestrator.engine.plan import History, Plan, PlanBuilder, read_facts
 
 KIND = "node-lost"
 #: Seconds to ask the machine, and to change the node.
@@ -27,10 +27,10 @@ def return_to_service(node: str) -> Plan:
     return build.plan("node-found", f"return {node} to service")
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove the taint that `run` set."""
     build = PlanBuilder(of_run=run)
     for step in plan.steps_of(TakeOut.Params):
-        if step.id in previous and not read_facts(previous[step.id], TakeOut.Facts).out:
+        if step.id in history and not read_facts(history[step.id], TakeOut.Facts).out:
             build.add(step.node, TakeBack.Params(), RETURN_S)
     return build.plan("release", f"release {run}")

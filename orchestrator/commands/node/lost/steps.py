@@ -11,8 +11,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -56,7 +56,7 @@ class TakeOut(Converge):
         signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
         return self.Facts(out=False, signs=list(signs), silent=[a.text for a in answers if not a.alive])
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while anything responds, or until the operator confirms that the power is off."""
         node = step.node
         if facts.out:
@@ -106,7 +106,7 @@ class Follow(Wait):
             unready=list(unready(step.params.applications, workloads, reader.pods())) if short else [],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when nothing is left to move."""
         left = _left(facts)
         return Needed(left) if left else Done("its pods are gone, its volumes are detached, its workloads are ready")
@@ -152,7 +152,7 @@ class TakeBack(Converge):
             old=_old_pods(reader, step.node) if out and not absent else [],
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
         if not facts.out and (step.params.of_run or not facts.absent):
             return Done("the taint is not set")

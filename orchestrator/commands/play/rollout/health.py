@@ -20,7 +20,7 @@ from orchestrator.maintenance.verification.reading import check_problems, read_h
 from orchestrator.text import names
 
 #: Long enough for a restart of the API server, which should not restart a soak of several days.
-PATIENCE_S = 60.0
+RETRY_TIMEOUT_S = 60.0
 #: A node may take this long to become Ready after an autoscaler has added it.
 _JOINING_S = 900.0
 
@@ -82,7 +82,7 @@ def _watchdog_key(check: str) -> str:
 def sample_health(cluster: RolloutCluster) -> HealthSample:
     """Read the nodes, and run the cluster's health checks."""
     try:
-        with connected(cluster.entry, PATIENCE_S, tuple(cluster.environment.items())) as connection:
+        with connected(cluster.entry, RETRY_TIMEOUT_S, tuple(cluster.environment.items())) as connection:
             joined_by = connection.clock.wall() - _JOINING_S
             identity, version = identity_of(connection), connection.server_info().version()
             nodes = connection.read_only.nodes()

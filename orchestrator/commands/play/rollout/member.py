@@ -20,8 +20,8 @@ def member_environment(key: str, cluster: str, identity: str) -> dict[str, str]:
 
 def identity_of(cluster: Connection) -> str:
     """Return what tells a cluster from others, whatever its address is."""
-    patience_s = cluster.settings.patience_s
-    return ApiObjects(cluster.session, cluster.clock, cluster.sink, patience_s=patience_s).identity()
+    retry_timeout_s = cluster.settings.retry_timeout_s
+    return ApiObjects(cluster.session, cluster.clock, cluster.sink, retry_timeout_s=retry_timeout_s).identity()
 
 
 def earlier_run() -> runs.RunSummary | None:

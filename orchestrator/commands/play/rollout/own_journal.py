@@ -64,7 +64,7 @@ def write_progress(own: Journal, rollout: FleetRollout, records: RolloutRecord) 
         }
         for action, (has_started, has_finished, result) in steps.items():
             step = step_id(name, action)
-            if has_started and step not in own.previous:
+            if has_started and step not in own.history:
                 own.started(step, {"by": record.approved_by} if action == APPROVE else {})
             if has_finished and step not in own.done:
                 own.finished(step, "changed", result=result)

@@ -16,7 +16,7 @@ from orchestrator.commands.play.rollout.on_cluster import JobExecutor
 from orchestrator.commands.play.rollout.sharing import OpenCluster
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.events import NullSink
-from orchestrator.kube.records import PATIENCE_S, RecordStore
+from orchestrator.kube.records import RETRY_TIMEOUT_S, RecordStore
 from orchestrator.maintenance.fleet.connection import connected
 from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
 
@@ -35,7 +35,7 @@ def _executor(rollout: FleetRollout, fleet: Fleet, common: Common) -> RunExecuto
 
 @contextmanager
 def _open_cluster(cluster: FleetCluster) -> Iterator[tuple[str, RecordStore]]:
-    with connected(cluster, PATIENCE_S) as connection:
+    with connected(cluster, RETRY_TIMEOUT_S) as connection:
         yield identity_of(connection), connection.records
 
 

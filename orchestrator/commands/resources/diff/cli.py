@@ -50,7 +50,11 @@ def diff(
         raise BadUsage(
             "pass either a second export or --live", remedy=suggest.orchestrator("resources diff", before, "--live")
         )
-    app, destinations, identities = application(common, patience_s=repository.PATIENCE_S), source or (), identity or ()
+    app, destinations, identities = (
+        application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S),
+        source or (),
+        identity or (),
+    )
     with repository.open_export(app, before, destinations, identities) as old:
         if after is None:
             found = diffs.diff_live(app, old)

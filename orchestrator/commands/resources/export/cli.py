@@ -90,7 +90,7 @@ def export(
         recipients=recipients,
         encrypt=encryptor(recipients) if recipients else bytes,
     )
-    app = application(common, patience_s=repository.PATIENCE_S)
+    app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     failures: list[OrchestratorError] = []
     if target:
         result = exports.export(app, options)

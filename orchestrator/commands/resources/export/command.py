@@ -78,7 +78,7 @@ class _Tally:
 
 def export(app: Connection, options: ExportOptions) -> Exported:
     """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
-    reader = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
+    reader = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
     with ExportWriter(options.target, private=options.secrets is not SecretValues.OMIT) as writer:
         _check_former_export(writer, options)
         discovery = discover(reader)

@@ -19,7 +19,7 @@ from orchestrator.maintenance.backups.repository import Repository
 )
 def listing(source: From = None, *, common: Common) -> None:
     """List the exports at all destinations, newest first, and report missing or truncated archives."""
-    app = application(common, patience_s=repository.PATIENCE_S)
+    app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     destinations = Repository(app, source or ())
     catalogue = repository.read(destinations)
     text = lists.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)

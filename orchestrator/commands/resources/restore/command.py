@@ -89,7 +89,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     for old, new in options.names.items():
         if not _NAMESPACE.fullmatch(new):
             raise BadUsage(f"--rename={old}={new}: invalid namespace name", remedy="use only a-z, 0-9 and -")
-    api = ApiObjects(app.session, app.clock, app.sink, patience_s=app.settings.patience_s)
+    api = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
     name = plan_name(planner.KIND, app.clock.wall())
     records = Records(app.reader, name)
     records.create()

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from orchestrator.commands.resources.restore.order import NAMESPACES, WAVES
 from orchestrator.commands.resources.restore.steps import ApplyObjects, DiscardCopies, FinishRestore
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous
+from orchestrator.engine.plan import History, Plan, PlanBuilder
 
 KIND = "resources-restore"
 LAST = "owners"
@@ -25,10 +25,10 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     return build.plan(KIND, title)
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
     build = PlanBuilder(of_run=run)
     finish = next(plan.steps_of(FinishRestore.Params)).params
-    begun = any(step.node == NAMESPACES and step.id in previous for step in plan.steps())
+    begun = any(step.node == NAMESPACES and step.id in history for step in plan.steps())
     build.add(LAST, DiscardCopies.Params(plan=finish.plan, created=finish.created if begun else ()), None)
     return build.plan("release", f"undo {run}")

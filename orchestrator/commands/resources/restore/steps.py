@@ -15,8 +15,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -63,7 +63,7 @@ class ApplyObjects(Converge):
         done = sum(result.wave == step.node for result in records.results())
         return self.Facts(done=done, copies=records.has_copies())
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         left = step.params.objects - facts.done
         if left <= 0:
             return Done(f"{count(step.params.objects, 'object')} applied")
@@ -165,7 +165,7 @@ class _CopiesStep(Converge):
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         return self.Facts(copies=Records(reader, step.params.plan).has_copies())
 
-    def decide(self, facts: Facts, step: Step[Any], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         """Done when there are no copies."""
         if facts.copies:
             return Needed("delete the local copies")

@@ -34,8 +34,8 @@ PACKAGED = ("kubelet", "kubectl")
 
 def servers(situation: Situation) -> Iterator[Finding]:
     """Check the API server on each control plane node."""
-    planes = situation.planes
-    for host in planes:
+    control_planes = situation.control_plane_hosts
+    for host in control_planes:
         if problem := situation.api_problems.get(host.node, "it was not checked"):
             text = f"the API server is not healthy: {problem}"
             remedy = (
@@ -44,11 +44,16 @@ def servers(situation: Situation) -> Iterator[Finding]:
             )
             yield Finding("ApiServer", Severity.FORBIDDEN, host.node, text, remedy)
     unreachable = any(node.control_plane and node.name in situation.unreachable for node in situation.nodes)
-    if len(planes) == 1 and not unreachable and planes[0].node in situation.upgrading and situation.hops:
+    if (
+        len(control_planes) == 1
+        and not unreachable
+        and control_planes[0].node in situation.upgrading
+        and situation.hops
+    ):
         times = "" if len(situation.hops) == 1 else f", {len(situation.hops)} times"
         # Measured on hosts with two cores.
         text = f"this is the only control plane node: expect 15-45s of API downtime{times}; pods keep running"
-        yield Finding("SingleControlPlane", Severity.NOTE, planes[0].node, text, "warn users of the API")
+        yield Finding("SingleControlPlane", Severity.NOTE, control_planes[0].node, text, "warn users of the API")
 
 
 def nodes(situation: Situation) -> Iterator[Finding]:
@@ -70,40 +75,42 @@ def nodes(situation: Situation) -> Iterator[Finding]:
 
 def etcd(situation: Situation) -> Iterator[Finding]:
     """Check members, quorum, alarms, sizes and versions."""
-    facts, planes = situation.etcd, situation.planes
-    static = any("etcd" in host.manifests for host in planes)
+    facts, control_planes = situation.etcd, situation.control_plane_hosts
+    static = any("etcd" in host.manifests for host in control_planes)
     if not facts.members:
         if static:
             text = "etcd runs on the control plane nodes, but no member responds"
             remedy = "run on a control plane node: `crictl ps -a --name etcd`"
             yield Finding("EtcdHealth", Severity.FORBIDDEN, CLUSTER, text, remedy)
-        elif planes:
+        elif control_planes:
             text = "etcd is external, so it will not be checked, backed up or upgraded"
-            remedy = f"check etcd, then take a snapshot on {planes[0].node}:\n`{_snapshot_command(planes[0])}`"
+            first = control_planes[0]
+            remedy = f"check etcd, then take a snapshot on {first.node}:\n`{_snapshot_command(first)}`"
             yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
         return
     for alarm in facts.alarms:
         remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
         yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
     for trouble in members.find_problems(facts):
-        remedy = f"repair that member first; check its log with `crictl logs`, and run:\n{_etcdctl(planes)} member list"
+        list_members = f"{_etcdctl(control_planes)} member list"
+        remedy = f"repair that member first; check its log with `crictl logs`, and run:\n{list_members}"
         if lost := next((m for m in facts.members if not m.started and m.label in trouble), None):
             urls = ", ".join(lost.peer_urls)
-            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(planes)} member remove {lost.id:x}"
+            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(control_planes)} member remove {lost.id:x}"
         yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {trouble}", remedy)
     yield from _etcd_sizes(situation)
     if static:
         yield from _quorum(situation)
         yield from _etcd_versions(situation)
-    elif planes:
+    elif control_planes:
         text = "etcd is not a static pod, so it will not be backed up or upgraded"
         remedy = f"take a snapshot first: {suggest.orchestrator('etcd backup')}"
         yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def _etcdctl(planes: Sequence[HostFacts]) -> str:
+def _etcdctl(control_planes: Sequence[HostFacts]) -> str:
     """Return a command that runs etcdctl in an etcd pod, with the flags of its manifest."""
-    host = next((host for host in planes if "etcd" in host.manifests), None)
+    host = next((host for host in control_planes if "etcd" in host.manifests), None)
     if host is None:
         return "etcdctl"
     in_pod = suggest.kubectl("-n kube-system exec", f"etcd-{host.node}")
@@ -139,13 +146,15 @@ def _quorum(situation: Situation) -> Iterator[Finding]:
         remedy = "add a third control plane node, or expect a minute of API downtime for each of the two"
         yield Finding("EtcdQuorum", Severity.ERROR, CLUSTER, problem, remedy)
     else:
-        health = f"{_etcdctl(situation.planes)} endpoint health --cluster"
+        health = f"{_etcdctl(situation.control_plane_hosts)} endpoint health --cluster"
         remedy = f"repair all members before the upgrade; to check them:\n{health}"
         yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, remedy)
 
 
 def _etcd_sizes(situation: Situation) -> Iterator[Finding]:
-    flags = [h.manifests["etcd"].flag("quota-backend-bytes") for h in situation.planes if "etcd" in h.manifests]
+    flags = [
+        h.manifests["etcd"].flag("quota-backend-bytes") for h in situation.control_plane_hosts if "etcd" in h.manifests
+    ]
     flag_bytes = max((int(flag) for flag in flags if flag.isdigit()), default=0)
     for status in situation.etcd.statuses:
         quota_bytes = status.quota_bytes or flag_bytes or members.QUOTA_BYTES
@@ -166,14 +175,14 @@ def hosts_to_check_for_stale_members(situation: Situation) -> tuple[str, ...]:
         return ()
     if not stale_members.members_to_check(situation.etcd):
         return ()
-    return tuple(host.node for host in situation.planes if "etcd" in host.manifests)
+    return tuple(host.node for host in situation.control_plane_hosts if "etcd" in host.manifests)
 
 
 def _etcd_versions(situation: Situation) -> Iterator[Finding]:
     if hosts_to_check_for_stale_members(situation):
         # Source: kubeadm 1.33 installs etcd 3.5.21 or later (`constants.go`).
         patch_upgrade = str(suggest.orchestrator("upgrade apply --to 1.33"))
-        commands = stale_members.RepairCommands(_etcdctl(situation.planes), patch_upgrade)
+        commands = stale_members.RepairCommands(_etcdctl(situation.control_plane_hosts), patch_upgrade)
         yield from stale_members.findings(situation.etcd, situation.membership, commands)
 
 
@@ -228,14 +237,14 @@ def _parts_now(situation: Situation) -> _Parts:
 def _stages(situation: Situation, parts: _Parts) -> Iterator[tuple[str, _Parts]]:
     """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
     # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
-    all_planes = {host.node for host in situation.planes} <= set(situation.upgrading)
+    all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
     for hop in situation.hops:
         for host in (h for h in situation.touched if h.control_plane):
             parts = _upgraded(parts, hop.to, {host.node}, CONTROL_PLANE)
             yield f"with the control plane on {host.node} at {hop.to}", parts
             parts = _upgraded(parts, hop.to, {host.node}, PACKAGED)
             yield f"with the kubelet on {host.node} at {hop.to}", parts
-        if all_planes:
+        if all_control_planes:
             parts = _upgraded(parts, hop.to, set(situation.hosts), ("kube-proxy",))
             yield f"with kube-proxy at {hop.to}", parts
         if hop.workers:
@@ -339,8 +348,8 @@ def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
     """Find workloads that lose all of their pods when all workers are drained together."""
     if not situation.at_once or not situation.hops:
         return
-    planes = {host.node for host in situation.planes}
-    leaving = {name for name in situation.upgrading if name not in planes} or set(situation.upgrading[:1])
+    control_planes = {host.node for host in situation.control_plane_hosts}
+    leaving = {name for name in situation.upgrading if name not in control_planes} or set(situation.upgrading[:1])
     owners = {(w.kind, w.namespace, w.name): w.controller for w in situation.workloads}
 
     def workload(pod: Pod) -> str:

@@ -121,7 +121,7 @@ class Situation:
         return tuple(self.hosts[name] for name in self.upgrading if name in self.hosts)
 
     @property
-    def planes(self) -> tuple[HostFacts, ...]:
+    def control_plane_hosts(self) -> tuple[HostFacts, ...]:
         """The hosts of all control plane nodes."""
         return tuple(host for host in self.hosts.values() if host.control_plane)
 

@@ -45,12 +45,12 @@ _NO_REPOSITORY = AvailablePackages({}, "no Kubernetes repository is configured")
 
 def known(situation: Situation) -> Iterator[Finding]:
     """Find unreachable hosts."""
-    planes = {node.name for node in situation.nodes if node.control_plane}
+    control_planes = {node.name for node in situation.nodes if node.control_plane}
     answering = [name for name in situation.upgrading if name not in situation.unreachable]
     for name, (reason, hint) in sorted(situation.unreachable.items()):
         upgraded, severity, remedy = name in situation.upgrading, Severity.FORBIDDEN, hint
         text = f"cannot check the host: {reason}"
-        if name in planes:
+        if name in control_planes:
             text += "; all control plane nodes must be checked, because no kubelet may be newer than an API server"
         elif upgraded:
             if answering:
@@ -270,7 +270,7 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
 
 def certificates(situation: Situation) -> Iterator[Finding]:
     """Find control plane certificates that have expired, or expire soon without being renewed."""
-    for host in situation.planes:
+    for host in situation.control_plane_hosts:
         if host.certificates_unread:
             text = f"cannot read the certificates' expiry dates: {host.certificates_unread}"
             remedy = f"run on {host.node}: `kubeadm certs check-expiration`"

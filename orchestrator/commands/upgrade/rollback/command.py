@@ -85,11 +85,11 @@ def prepare(
     app.machines.add_nodes(nodes)
     if not down:
         refuse_unfinished(reader, _COMMAND, _concerned(nodes, node), nodes)
-    planes = [n.name for n in nodes if n.control_plane]
-    address = find_address(reader, planes, app.session.server) if len(planes) > 1 else None
+    control_planes = [n.name for n in nodes if n.control_plane]
+    address = find_address(reader, control_planes, app.session.server) if len(control_planes) > 1 else None
     name = runs.plan_name("rollback", app.clock.wall())
     options = MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=address)
-    is_control_plane = node in planes
+    is_control_plane = node in control_planes
     if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
         to, plan = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
         return PreparedRollback(to, plan, (), address)
@@ -111,14 +111,14 @@ def _prepare_node(
 ) -> PreparedRollback:
     """Prepare the rollback of one of kubeadm's control plane nodes. With `cached`, the only API server is down."""
     reader = app.reader
-    planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
+    control_planes = (node,) if cached else tuple(n.name for n in nodes if n.control_plane)
     by_name = {n.name: n for n in nodes}
     if node not in by_name:
         raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
     if cached:
         refuse_unfinished(reader, _COMMAND, [node])
     host, kept, to = _target(reader, node, nodes, cached=cached is not None)
-    etcd = read_members(reader, planes)
+    etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
         if cached.unseen:
@@ -135,12 +135,12 @@ def _prepare_node(
     missing_images = manifests.missing_images()
     if missing_images and cached:
         say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
-    others = [n for n in planes if n != node]
+    others = [n for n in control_planes if n != node]
     warn_about_gate(reader, node, others, say)
     request = RollbackRequest(
         name=options.name,
         owner=app.owner,
-        planes=planes,
+        control_planes=control_planes,
         api_address=options.api_address,
         flags=options.flags,
         drain_timeout_s=options.drain_timeout_s,

@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, Rest
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost
 from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.api_address import plan as handover
@@ -36,7 +36,7 @@ class RollbackRequest:
 
     name: str  # the name of the plan
     owner: str  # the owner of the cordon
-    planes: tuple[str, ...]
+    control_planes: tuple[str, ...]
     flags: DrainParams  # the parameters of the drain
     drain_timeout_s: float | None
     data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
@@ -53,14 +53,14 @@ class RollbackRequest:
     api_address: ApiAddress | None = None
 
 
-def rollback_hint(plan: Plan, previous: Previous, err: Exception) -> str:
+def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
     """Suggest a rollback if an upgrade stopped because the only API server is down, or before any worker; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
-    only = [s.node for s in steps if s.id in previous and s.params.control_planes == (s.node,)]
+    only = [s.node for s in steps if s.id in history and s.params.control_planes == (s.node,)]
     api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
     if only and api_down:
         return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', only[0])}"
-    upgraded = {step.node for step in steps if step.id in previous}
+    upgraded = {step.node for step in steps if step.id in history}
     if isinstance(err, GoalNotReached) and upgraded and upgraded.issubset(plan.control_planes):
         return f"this run has upgraded no worker. For a rollback, see: {suggest.orchestrator('help rollback')}"
     return ""
@@ -71,20 +71,20 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
     # The kubelet comes first, because it must not be newer than its API server. While the API server is down, pods stay
     # on the node: a kubelet that restarts leaves them running.
     build = PlanBuilder(plan=request.name, without_api=request.api_down)
-    step, version, planes = partial(build.step, node), str(to), request.planes
+    step, version, control_planes = partial(build.step, node), str(to), request.control_planes
 
     def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
         if request.packages:
             yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
         yield from handover.hand_over(build, node, request.api_address)
-        kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=planes)
+        kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
         yield step(kubelet, PACKAGE_S, ":kubelet")
         if kept:
             manifests = RollBackStaticPods.Params(
                 version=version,
                 manifests=tuple(sorted(kept.files.values())),
                 data=request.data,
-                control_planes=planes,
+                control_planes=control_planes,
                 etcd=request.etcd,
                 keep_settings=request.keep_settings,
                 address=request.address,
@@ -96,7 +96,7 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         gate = HealthGate.Params(
             checks=("node", "components", "daemons", "api", "etcd"),
             version=version,
-            control_planes=planes,
+            control_planes=control_planes,
             lasts_s=LASTS_S,
             noted="",
             rollback=True,
@@ -115,6 +115,6 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         lane += work(None)
     else:
         options = MaintenanceOptions(request.name, request.owner, request.flags, request.drain_timeout_s)
-        lane += MaintenanceSteps(build, planes, options, reason=f"back to {version}").out_of_service(node, work)
+        lane += MaintenanceSteps(build, control_planes, options, reason=f"back to {version}").out_of_service(node, work)
     build.wave([*request.hooks.around(build, node, lane), step(TidyHost.Params(), FILE_S)])
     return build.plan(KIND, f"roll back {node} to {to}")

@@ -29,8 +29,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -87,7 +87,7 @@ class RollBackStaticPods(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> StaticPodVersions:
         return static_pod_versions(packages.host_facts(reader, step.node), packages.job_status(reader, step))
 
-    def decide(self, facts: StaticPodVersions, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: StaticPodVersions, step: Step[Params], history: History) -> Decision:
         """Done when the old versions run, and this plan restored the data if it has to."""
         version = packages.target_version(step)
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
@@ -178,7 +178,7 @@ class ReinstateStaticPods(Converge):
         rollback = reader.job_status(step.node, JobId(step.params.rollback, step.params.step))
         return self.Facts(**msgspec.structs.asdict(versions), rollback=rollback.state)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
         before, run = step.params.before, step.params.of_run
         if facts.rollback == "running":
@@ -235,7 +235,7 @@ class RestoreKubeadmSettings(Converge):
         version = lines[0][1] if lines and len(lines[0]) > 1 else ""
         return self.Facts(version=version, trial=_ends_trial(configuration, step))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the version is set."""
         wanted = str(packages.target_version(step))
         if facts.version == wanted:
@@ -270,9 +270,9 @@ class DowngradePackages(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> KubeletFacts:
         return kubelet_state(reader, step)
 
-    def decide(self, facts: KubeletFacts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: KubeletFacts, step: Step[Params], history: History) -> Decision:
         """Done when the packages are installed, and a kubelet among them runs."""
-        version, held = packages.target_version(step), packages.held_before(facts, step, previous)
+        version, held = packages.target_version(step), packages.held_before(facts, step, history)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
         runs = facts.running == str(version) and not facts.replaced
         if not problem and (runs or "kubelet" not in step.params.packages):

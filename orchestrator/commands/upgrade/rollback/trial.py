@@ -45,22 +45,30 @@ def prepare(
     If `detour` is None, the trial's own option applies.
     """
     reader = app.reader
-    planes = tuple(each.name for each in nodes if each.control_plane)
+    control_planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = reader.kubeadm_configuration()
-    read = run_all(planes if configuration else (), lambda plane: read_control_plane(reader, plane, queries.EXAMINE))
-    hosts = {plane: host for plane, (host, _) in read.items()}
+    read = run_all(
+        control_planes if configuration else (),
+        lambda control_plane: read_control_plane(reader, control_plane, queries.EXAMINE),
+    )
+    hosts = {control_plane: host for control_plane, (host, _) in read.items()}
     trial = facts.find_trial(configuration, hosts.values())
     if trial is None:
         raise BadUsage(
             "there is no trial to roll back, and no node was given",
-            remedy=suggest.orchestrator("upgrade rollback", planes[0] if planes else "NODE", "--dry-run"),
+            remedy=suggest.orchestrator(
+                "upgrade rollback", control_planes[0] if control_planes else "NODE", "--dry-run"
+            ),
         )
     # Broken API servers go first, so that the healthy ones keep serving.
-    serves = run_all([node] if node else planes, lambda plane: not parse_api(reader.ask(plane, queries.API, "0"))[0])
+    serves = run_all(
+        [node] if node else control_planes,
+        lambda control_plane: not parse_api(reader.ask(control_plane, queries.API, "0"))[0],
+    )
     by_name = {each.name: each for each in nodes}
     returning = tuple(
-        _with_location(facts.rollback_target(*read[plane], trial.emulated), by_name[plane])
-        for plane in sorted(serves, key=serves.__getitem__)
+        _with_location(facts.rollback_target(*read[control_plane], trial.emulated), by_name[control_plane])
+        for control_plane in sorted(serves, key=serves.__getitem__)
     )
     to = min(each.version for each in returning)
     check_kubelets(nodes, to, "the cluster")
@@ -72,17 +80,17 @@ def prepare(
         check_decryption(app, manifests, choice, say)
         check_settings(reader, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
-    staying = [host for plane, host in hosts.items() if plane not in serves]
+    staying = [host for control_plane, host in hosts.items() if control_plane not in serves]
     if detour is None:
-        stored = record.read_options(reader, planes, trial)
+        stored = record.read_options(reader, control_planes, trial)
         detour = stored.detour if stored else True
     request = TrialRollback(
         options.name,
-        planes,
+        control_planes,
         returning,
         member=members[0] if members and read_members(reader, members).statuses else "",
         ends=all(_is_back(host, to) for host in staying),
-        detour=detour and len(planes) > 1,
+        detour=detour and len(control_planes) > 1,
         keep_settings=choice.keeps,
         api_address=options.api_address,
     )

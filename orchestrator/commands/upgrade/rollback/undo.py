@@ -17,7 +17,7 @@ from orchestrator.commands.upgrade.rollback.steps import (
 )
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.timeouts import FILE_S, KUBEADM_S, PACKAGE_S
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step, read_facts
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, read_facts
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
@@ -37,45 +37,45 @@ _FINAL = {
 }
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
-    _check_reversible(run, plan, previous)
+    _check_reversible(run, plan, history)
     build, first = PlanBuilder(of_run=run), ""
-    restored = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in previous]
+    restored = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
     for step in reversed(restored):
-        lane = list(_static_pods(build, step, previous, lock=restored[0].node))
+        lane = list(_static_pods(build, step, history, lock=restored[0].node))
         build.wave(lane)
         first = first or lane[0].id
     # Only now: a kubelet must not be newer than its API server.
-    build.wave(*(_packages(build, plan, previous, node) for node in plan.nodes()))
-    for wave in drains.undo(run, plan, previous).waves:
+    build.wave(*(_packages(build, plan, history, node) for node in plan.nodes()))
+    for wave in drains.undo(run, plan, history).waves:
         # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
         build.wave(*([_after(first, build, step) for step in lane.steps] for lane in wave.lanes))
     return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
 
 
-def _check_reversible(run: str, plan: Plan, previous: Previous) -> None:
-    reasons = [_FINAL[step.action] for step in plan.steps() if step.id in previous and step.action in _FINAL]
-    if any(step.params.data and step.id in previous for step in plan.steps_of(RollBackStaticPods.Params)):
+def _check_reversible(run: str, plan: Plan, history: History) -> None:
+    reasons = [_FINAL[step.action] for step in plan.steps() if step.id in history and step.action in _FINAL]
+    if any(step.params.data and step.id in history for step in plan.steps_of(RollBackStaticPods.Params)):
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
     remedies = [f"to upgrade again: {suggest.orchestrator('upgrade plan')}"]
     *_, last = plan.steps()
-    if last.id not in previous:
+    if last.id not in history:
         remedies = [
             f"to finish the rollback: {suggest.orchestrator('resume', run)}",
             f"to abandon it: {suggest.orchestrator('undo', run, '--abandon')}",
         ]
-        cordoned = (step.node for step in plan.steps_of(Cordon.Params) if step.id in previous)
+        cordoned = (step.node for step in plan.steps_of(Cordon.Params) if step.id in history)
         remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 
 def _static_pods(
-    build: PlanBuilder, step: Step[RollBackStaticPods.Params], previous: Previous, *, lock: str
+    build: PlanBuilder, step: Step[RollBackStaticPods.Params], history: History, *, lock: str
 ) -> Iterator[Step[Any]]:
-    before = read_facts(previous[step.id], StaticPodVersions)
+    before = read_facts(history[step.id], StaticPodVersions)
     params = ReinstateStaticPods.Params(
         plan=_name(step),
         lock=lock,
@@ -96,18 +96,18 @@ def _static_pods(
     yield build.step(step.node, TidyHost.Params(plan=_name(step)), FILE_S)
 
 
-def _packages(build: PlanBuilder, plan: Plan, previous: Previous, node: str) -> Iterator[Step[Any]]:
+def _packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
     for moved in (
-        step for step in plan.steps_of(SetPackageRepository.Params) if step.node == node and step.id in previous
+        step for step in plan.steps_of(SetPackageRepository.Params) if step.node == node and step.id in history
     ):
-        sources = read_facts(previous[moved.id], SetPackageRepository.Facts).sources
+        sources = read_facts(history[moved.id], SetPackageRepository.Facts).sources
         found = [version for names in sources.values() for name in names if (version := parse(name))]
         yield build.step(node, msgspec.structs.replace(moved.params, minor=minor(max(found))), FILE_S)
-    begun = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in previous]
+    begun = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in history]
     for step in reversed(begun):
         package = step.params.packages[0]
-        installed = read_facts(previous[step.id], PackageFacts).installed.get(package, step.params.version)
+        installed = read_facts(history[step.id], PackageFacts).installed.get(package, step.params.version)
         params = msgspec.structs.replace(step.params, version=installed, plan=_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
     if begun:

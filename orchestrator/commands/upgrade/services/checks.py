@@ -12,7 +12,7 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, KUBELET, PROXY
 from orchestrator.commands.upgrade.preflight import stale_members
 from orchestrator.commands.upgrade.preflight.cluster import etcdctl_with_tls
 from orchestrator.commands.upgrade.preflight.facts import MembershipSurvey
-from orchestrator.commands.upgrade.services.facts import PlacedService, RefusedSetting, member_of, settings_diff
+from orchestrator.commands.upgrade.services.facts import HostService, RefusedSetting, member_of, settings_diff
 from orchestrator.commands.upgrade.services.plan import MANAGERS, ServiceLayout
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.kube.versions import POLICY, Component, Version, parse, violations
@@ -48,14 +48,14 @@ class ServiceSituation:
     ca_hash: str = ""  # SHA-256 of the CA in the kubeconfig
     membership: MembershipSurvey = field(default_factory=MembershipSurvey)
 
-    def switches(self) -> Iterator[tuple[PlacedService, Version]]:
+    def switches(self) -> Iterator[tuple[HostService, Version]]:
         """Yield each switch of the plan, in its order."""
         placed = {(each.host, each.component): each for each in self.layout.services}
         for step in self.plan.steps_of(SwitchService.Params):
             yield placed[step.node, step.params.component], parse(step.params.version) or Version(0, 0, 0)
 
     @property
-    def touched(self) -> list[PlacedService]:
+    def touched(self) -> list[HostService]:
         """The services that the plan switches."""
         return list({(placed.host, placed.component): placed for placed, _ in self.switches()}.values())
 
@@ -101,7 +101,7 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
 
 def binaries(situation: ServiceSituation) -> Iterator[Finding]:
     """Find binaries that cannot be replaced, or that a package or another unit depends on."""
-    needs: defaultdict[tuple[str, str], list[PlacedService]] = defaultdict(list)
+    needs: defaultdict[tuple[str, str], list[HostService]] = defaultdict(list)
     for placed in situation.touched:
         host, program, path = placed.host, placed.program, placed.service.program
         directory = path.rpartition("/")[0]

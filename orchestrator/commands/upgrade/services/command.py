@@ -19,7 +19,7 @@ from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import checks, facts
 from orchestrator.commands.upgrade.services import plan as planner
 from orchestrator.commands.upgrade.services.checks import ServiceSituation
-from orchestrator.commands.upgrade.services.facts import HostProgram, PlacedService, RefusedSetting
+from orchestrator.commands.upgrade.services.facts import HostProgram, HostService, RefusedSetting
 from orchestrator.commands.upgrade.services.plan import MANAGERS, OF_NODES, ServiceLayout
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_clock, read_situation, select_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -55,7 +55,7 @@ class PreparedServices:
     etcd: tuple[Version, ...]
     plan: Plan
     findings: tuple[Finding, ...]
-    services: tuple[PlacedService, ...]
+    services: tuple[HostService, ...]
     behind: tuple[str, ...]  # hosts older than `current` that were not selected, if there is nothing to do
 
 
@@ -107,7 +107,7 @@ def read_layout(
     for name, service in used:
         tools = [there[name][word] for word in facts.tool_names(found, name, service) if word in there[name]]
         own = {tool.path.rpartition("/")[2]: tool.path for tool in tools if not tool.package and not tool.readonly}
-        placed.append(PlacedService(name, service, there[name].get(service.program, HostProgram(service.program)), own))
+        placed.append(HostService(name, service, there[name].get(service.program, HostProgram(service.program)), own))
     placed.sort(key=lambda p: (COMPONENTS.index(p.component), p.component == ETCD and facts.leads(etcd, p.service)))
     members, servers = found.hosts_of(ETCD), found.hosts_of(API_SERVER)
     places = [found.places[name] for name in dict.fromkeys((*servers, *members))]
@@ -143,7 +143,7 @@ class EtcdUpgrade:
     files: ReleaseFiles
     path: tuple[Version, ...]
 
-    def files_for(self, placed: PlacedService, to: Version) -> tuple[ProgramFile, ...]:
+    def files_for(self, placed: HostService, to: Version) -> tuple[ProgramFile, ...]:
         """Return the verified binary of a service, and those of its client tools that `--files` provides."""
         tools = {name: path for name, path in placed.tools.items() if to in self.files.versions(name, [str(to)])}
         architecture = self.found.hosts[placed.host].architecture
@@ -178,7 +178,7 @@ class EtcdUpgrade:
     def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
         """Have each new binary check the flags on its host, and read etcd's membership data."""
         situation = ServiceSituation(self.found, self.layout, plan, self.members, self.files.versions(ETCD))
-        switches: dict[str, list[tuple[PlacedService, Version]]] = {}
+        switches: dict[str, list[tuple[HostService, Version]]] = {}
         for placed, to in situation.switches():
             switches.setdefault(placed.host, []).append((placed, to))
         if switches:
@@ -192,7 +192,7 @@ class EtcdUpgrade:
         membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
         return replace(situation, flag_checks=flag_checks, membership=membership)
 
-    def _check_flags(self, reader: ClusterReader, placed: PlacedService, to: Version) -> tuple[RefusedSetting, ...]:
+    def _check_flags(self, reader: ClusterReader, placed: HostService, to: Version) -> tuple[RefusedSetting, ...]:
         service, program = placed.service, Path(self.files_for(placed, to)[0].path)
         words = (service.component, service.unit, str(0 if service.direct else service.pid), service.program)
         try:

@@ -34,7 +34,7 @@ class HostProgram:
 
 
 @dataclass(frozen=True, slots=True)
-class PlacedService:
+class HostService:
     """A service on its host."""
 
     host: str

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 
 from orchestrator.cluster.facts.services import ETCD
 from orchestrator.commands.upgrade.schema import RecognisedService
-from orchestrator.commands.upgrade.services.facts import PlacedService
+from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.kube.versions import Version
 from orchestrator.output.bodies import build
 from orchestrator.output.text import columns
 from orchestrator.text import names
 
 
-def document(services: Sequence[PlacedService]) -> list[RecognisedService]:
+def document(services: Sequence[HostService]) -> list[RecognisedService]:
     """Return the services for a JSON document."""
     return [
         build(
@@ -28,7 +28,7 @@ def document(services: Sequence[PlacedService]) -> list[RecognisedService]:
     ]
 
 
-def table(services: Sequence[PlacedService], *, wide: bool = False) -> list[str]:
+def table(services: Sequence[HostService], *, wide: bool = False) -> list[str]:
     """Return a table with one row for all hosts that run the same service. Flags are only in the JSON document."""
     hosts: dict[tuple[str, str, str], list[str]] = {}
     for placed in services:
@@ -41,7 +41,7 @@ def table(services: Sequence[PlacedService], *, wide: bool = False) -> list[str]
     return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)
 
 
-def etcd_line(services: Sequence[PlacedService], path: Sequence[Version]) -> list[str]:
+def etcd_line(services: Sequence[HostService], path: Sequence[Version]) -> list[str]:
     """Return a line with the versions that etcd goes through; none if etcd is not a service."""
     versions = [placed.service.version for placed in services if placed.component == ETCD and placed.service.version]
     if not versions:

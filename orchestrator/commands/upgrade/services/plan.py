@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from orchestrator.commands.upgrade.options import UpgradeOptions
-    from orchestrator.commands.upgrade.services.facts import PlacedService
+    from orchestrator.commands.upgrade.services.facts import HostService
     from orchestrator.engine.plan import Plan, Step
     from orchestrator.kube.versions import Stage, Version
     from orchestrator.maintenance.backup_store.records import RecordedHost
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.packages.files.facts import ProgramFile
 
     #: Returns the files that a service needs for a version: its binary first, then its tools.
-    FilesFor = Callable[[PlacedService, Version], Sequence[ProgramFile]]
+    FilesFor = Callable[[HostService, Version], Sequence[ProgramFile]]
 
 #: The timeout for the restart of a service.
 SWITCH_S = 900.0
@@ -41,7 +41,7 @@ OF_NODES = (KUBELET, PROXY)
 class ServiceLayout:
     """Which services are where."""
 
-    services: tuple[PlacedService, ...]  # of all hosts, in the order of components; the etcd leader after followers
+    services: tuple[HostService, ...]  # of all hosts, in the order of components; the etcd leader after followers
     selected: frozenset[str]  # the hosts to upgrade
     nodes: frozenset[str] = frozenset()  # the hosts that are nodes
     members: tuple[str, ...] = ()  # the hosts of etcd members, whether services or static pods
@@ -50,11 +50,11 @@ class ServiceLayout:
     servers: tuple[str, ...] = ()  # the hosts of API servers, whether services or static pods
     recorded: tuple[RecordedHost, ...] = ()  # where these and the members are, for a restore without the API
 
-    def of(self, *components: str) -> tuple[PlacedService, ...]:
+    def of(self, *components: str) -> tuple[HostService, ...]:
         """Return the services of these components."""
         return tuple(placed for placed in self.services if placed.component in components)
 
-    def behind(self, to: Version, *components: str) -> tuple[PlacedService, ...]:
+    def behind(self, to: Version, *components: str) -> tuple[HostService, ...]:
         """Return the selected services of these components that are older than a version."""
         return tuple(placed for placed in self.of(*components) if placed.host in self.selected and placed.behind(to))
 
@@ -79,7 +79,7 @@ class ServicesMethod(UpgradeMethod):
         self.layout, self.etcd, self.files = layout, etcd, files
         self._switched_by: dict[str, str] = {}  # host -> the latest step that switches its API server
         self._touched: dict[str, None] = {}
-        self._node_services_by_version: dict[Version, Mapping[str, list[PlacedService]]] = {}
+        self._node_services_by_version: dict[Version, Mapping[str, list[HostService]]] = {}
 
     def title(self, path: Sequence[Stage]) -> str:
         """Return the title of the plan."""
@@ -144,7 +144,7 @@ class ServicesMethod(UpgradeMethod):
             )
             self.build.add(host, params, SNAPSHOT_S)
 
-    def _node_services(self, to: Version) -> Mapping[str, list[PlacedService]]:
+    def _node_services(self, to: Version) -> Mapping[str, list[HostService]]:
         """Return host -> its kubelet and kube-proxy, if they need the version."""
         if to not in self._node_services_by_version:
             self._node_services_by_version[to] = _by_host(self.layout.behind(to, *OF_NODES))
@@ -153,7 +153,7 @@ class ServicesMethod(UpgradeMethod):
     def _control_plane_nodes(self, to: Version) -> list[str]:
         return [name for name in self._node_services(to) if name in self.layout.control_planes]
 
-    def _stage(self, services: Sequence[PlacedService], to: Version) -> None:
+    def _stage(self, services: Sequence[HostService], to: Version) -> None:
         """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
         if not services:
             return
@@ -165,7 +165,7 @@ class ServicesMethod(UpgradeMethod):
             lanes.append([self.build.step(name, StageFiles.Params(programs=programs), STAGE_FILES_S)])
         self.build.wave(*lanes)
 
-    def _member_steps(self, member: PlacedService, to: Version) -> Steps:
+    def _member_steps(self, member: HostService, to: Version) -> Steps:
         """Restart an etcd member. systemd also restarts an API server whose unit has `Requires=etcd.service`."""
         host = member.host
         if not self.layout.control_planes:
@@ -173,7 +173,7 @@ class ServicesMethod(UpgradeMethod):
         restart = self._with_hooks(host, [*self.steps.hand_over(host), *self._switches([member], to)])
         return [*restart, self.steps.gate(host, "served", "api"), *self.steps.take_back(host)]
 
-    def _server_steps(self, server: PlacedService, to: Version) -> Steps:
+    def _server_steps(self, server: HostService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
         lane: Steps = [self.steps.baseline(server.host)]
         if all(placed.service.runs for placed in self.layout.of(API_SERVER)):
@@ -204,9 +204,7 @@ class ServicesMethod(UpgradeMethod):
             *self.steps.end_node(name, self.steps.gate(name, "settled", "owners", "budgets")),
         ]
 
-    def _switches(
-        self, services: Iterable[PlacedService], to: Version, drain: Step[DrainParams] | None = None
-    ) -> Steps:
+    def _switches(self, services: Iterable[HostService], to: Version, drain: Step[DrainParams] | None = None) -> Steps:
         """Switch services of one host, one after another."""
         servers = {placed.host: placed.service.unit for placed in self.layout.of(API_SERVER)}
         steps: Steps = []
@@ -227,15 +225,15 @@ class ServicesMethod(UpgradeMethod):
         return [*self.steps.begin_node(host), *steps, *self.steps.end_node(host, disrupted=False)]
 
 
-def _by_host(services: Iterable[PlacedService]) -> Mapping[str, list[PlacedService]]:
-    hosts: dict[str, list[PlacedService]] = {}
+def _by_host(services: Iterable[HostService]) -> Mapping[str, list[HostService]]:
+    hosts: dict[str, list[HostService]] = {}
     for placed in services:
         hosts.setdefault(placed.host, []).append(placed)
     return hosts
 
 
 def _switch(
-    layout: ServiceLayout, placed: PlacedService, to: Version, drain: Step[DrainParams] | None
+    layout: ServiceLayout, placed: HostService, to: Version, drain: Step[DrainParams] | None
 ) -> SwitchService.Params:
     in_pod = placed.host in layout.members and placed.host not in [member.host for member in layout.of(ETCD)]
     restarts_member = placed.component == ETCD or (placed.component == KUBELET and in_pod)
@@ -255,7 +253,7 @@ def _switch(
 
 def rollback(
     layout: ServiceLayout,
-    services: Sequence[PlacedService],
+    services: Sequence[HostService],
     to: Version,
     tools: Collection[str],
     options: MaintenanceOptions,
@@ -272,7 +270,7 @@ def rollback(
     of_node = [placed for placed in reversed(services) if placed.component in OF_NODES]
     others = [placed for placed in reversed(services) if placed.component not in OF_NODES]
 
-    def back(placed: PlacedService, drain: Step[DrainParams] | None = None) -> Step[Any]:
+    def back(placed: HostService, drain: Step[DrainParams] | None = None) -> Step[Any]:
         own = tuple(path for path in placed.tools.values() if path in tools)
         params = msgspec.structs.replace(_switch(layout, placed, to, drain), tools=own, rollback=True)
         return build.step(name, params, SWITCH_S, f":{placed.component}")

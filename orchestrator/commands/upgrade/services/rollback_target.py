@@ -14,7 +14,7 @@ from orchestrator.text import names
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from orchestrator.commands.upgrade.services.facts import PlacedService
+    from orchestrator.commands.upgrade.services.facts import HostService
     from orchestrator.commands.upgrade.services.plan import ServiceLayout
     from orchestrator.kube.model import Node
     from orchestrator.maintenance.etcd.members import EtcdFacts
@@ -25,11 +25,11 @@ class ServiceRollbackTarget:
     """The services of a host to roll back, and to which version."""
 
     to: Version
-    services: tuple[PlacedService, ...]
+    services: tuple[HostService, ...]
     note: str = ""  # what is not rolled back, and why
 
 
-def kept_version(placed: PlacedService) -> Version | None:
+def kept_version(placed: HostService) -> Version | None:
     """Return the version before the service's last switch; that of its binary if a rollback stopped halfway."""
     installed, running = placed.service.installed, placed.service.running
     if installed and running and installed < running:
@@ -72,7 +72,7 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     return ServiceRollbackTarget(to, tuple(placed for placed in services if placed.component != API_SERVER), note)
 
 
-def _check_data(member: PlacedService, to: Version, etcd: EtcdFacts) -> None:
+def _check_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:
     """Raise if the older etcd cannot read the data. Source: etcd, "Upgrade etcd from 3.5 to 3.6", "Downgrade"."""
     # The cluster keeps to the older minor version until its last member has the new one.
     lines = {version.line for status in etcd.statuses if (version := parse(status.version))}

@@ -17,8 +17,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -26,7 +26,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.judging import judge_pods
+from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
@@ -99,11 +99,11 @@ class SwitchService(Converge):
         facts = replace(facts, servers={name: str((each and each.version) or "") for name, each in servers.items()})
         if not params.drain:
             return facts
-        pods = judge_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
+        pods = classify_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
         left = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
         return replace(facts, unschedulable=reader.node(step.node).unschedulable, left=left)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
         params = step.params
         if facts.switched:

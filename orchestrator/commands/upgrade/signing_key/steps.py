@@ -14,8 +14,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -59,7 +59,7 @@ class RenewSigningKey(Converge):
             renewed=any(each.fingerprint == key.fingerprint and each.expires >= key.expires for each in keys),
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         path, fingerprint = step.params.path, step.params.parsed.fingerprint
         if not facts.readable:
             return Blocked(f"{step.node}: {path} is missing or is not a keyring", "restore it, or start a new upgrade")

@@ -107,7 +107,7 @@ def findings(phase: TrialPhase, situation: Situation, found: Iterable[Finding]) 
     """Adapt the findings of the whole upgrade. They apply from the start, so that the trial can be finished."""
     yield from (finding for finding in found if phase is not TrialPhase.BEGIN or finding.check not in _OF_DRAINS)
     if phase is TrialPhase.BEGIN:
-        yield from _alpha_apis(situation.planes)
+        yield from _alpha_apis(situation.control_plane_hosts)
 
 
 def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:

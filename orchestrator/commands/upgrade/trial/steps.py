@@ -8,7 +8,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.commands.upgrade.trial.record import PATH
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.plan import Decision, Done, Needed, PlanBuilder, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, PlanBuilder, Step, StepFacts, StepParams
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
 from orchestrator.maintenance.edits.queries import read_file
@@ -33,7 +33,7 @@ class SetEmulation(Converge):
         trial = configured_trial(reader.kubeadm_configuration())
         return self.Facts(emulated=minor(trial.emulated) if trial else "")
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         wanted = step.params.minor
         if facts.emulated == wanted:
             return Done(f"{wanted} is emulated" if wanted else "no version is emulated")
@@ -62,7 +62,7 @@ class StoreTrialOptions(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(text=read_file(reader, step.node, PATH))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if step.params.text:
             return Done(f"they are in {PATH}") if facts.text == step.params.text else Needed(f"save them in {PATH}")
         return Needed(f"delete {PATH}") if facts.text else Done("none are saved")

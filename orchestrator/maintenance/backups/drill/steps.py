@@ -7,7 +7,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.backup_store.records import Drill
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys
@@ -39,7 +39,7 @@ class DrillSnapshot(Converge):
         record = read_record(path)
         return self.Facts(drilled=bool(path and record and (record.drill or has_problem(path))))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("already tested") if facts.drilled else Needed("restore it into a temporary etcd")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

@@ -30,7 +30,7 @@ DNS_S = 30.0
 MIN_QUIET_S = 1.2
 #: The polling interval for EndpointSlices, and how long to poll before the drain continues anyway.
 POLL_S = 0.1
-PATIENCE_S = 10.0
+RETRY_TIMEOUT_S = 10.0
 
 
 def quiet_s(handling: Handling, rounds: int = 1) -> float:
@@ -69,14 +69,14 @@ def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until
 
 def await_disconnected(reader: KubeReader, pod: Pod, clock: Clock) -> None:
     """Wait until no EndpointSlice lists the pod."""
-    _await(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + PATIENCE_S)
+    _await(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + RETRY_TIMEOUT_S)
 
 
 def _await(
     reader: KubeReader, namespace: str, reached: Callable[[frozenset[str]], bool], clock: Clock, until: float
 ) -> bool:
     """Return whether there was something to wait for. A user who may not read EndpointSlices has only the pauses."""
-    ends_at, waited = min(until, clock.now() + PATIENCE_S), False
+    ends_at, waited = min(until, clock.now() + RETRY_TIMEOUT_S), False
     try:
         while not reached(reader.connected_pods(namespace)) and clock.now() < ends_at:
             waited = True

@@ -47,7 +47,7 @@ FAILURES = {
 }
 #: How long a delay may last. The kubelet repeats a pull or a start after 10, 20 and 40 s. A crash gets more time,
 #: because its cause may be a database that is leaving the same node.
-_PATIENCE_S = {
+_RETRY_TIMEOUT_S = {
     Delay.NO_NODE: 15.0,
     Delay.CRASHES: 60.0,
     Delay.CANNOT_START: 30.0,
@@ -79,10 +79,10 @@ def delay_of(new: Iterable[Pod], refusal: Refusal | None) -> Delay:
     return min(map(delay_of_pod, new), default=missing)
 
 
-def patience_s(delay: Delay, handling: Handling, *, may_stop_first: bool) -> float:
+def wait_limit_s(delay: Delay, handling: Handling, *, may_stop_first: bool) -> float:
     """Return how long the delay may last. `may_stop_first`: a rollout would stop all old pods first."""
     if delay is Delay.NO_NODE and handling.autoscaled:
         return math.inf
     if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
         return max(_MIN_START_S, _SLOWER_START * (handling.start_s or 0.0))
-    return _PATIENCE_S.get(delay, math.inf)
+    return _RETRY_TIMEOUT_S.get(delay, math.inf)

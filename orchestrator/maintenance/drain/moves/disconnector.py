@@ -174,7 +174,7 @@ class Disconnector:
     def _due_at(self, leaver: _Leaver) -> float:
         if leaver.evict_at == math.inf:
             return math.inf
-        unconfirmed = leaver.left_at + connections.PATIENCE_S + leaver.pause_s
+        unconfirmed = leaver.left_at + connections.RETRY_TIMEOUT_S + leaver.pause_s
         return min(self._ends_at, unconfirmed if leaver.evict_at is None else leaver.evict_at)
 
     def _listed(self) -> set[str]:

@@ -40,7 +40,7 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], 
     pods = moving_pods(writer, node)
     known = [(pod, handling) for pod in pods if (handling := handlings.get(pod.key)) and handling.deployment]
     others = [pod for namespace in {pod.namespace for pod, _ in known} for pod in pods_in(writer, namespace)]
-    moves = MoveQueue(known, others, most=0, patience_s=0.0, ends_at=0.0, now=0.0, turns={})
+    moves = MoveQueue(known, others, most=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, turns={})
     replaced = {pod.uid for pod in moves.replaced(math.inf)}
     evicted = set()
     for pod in pods:

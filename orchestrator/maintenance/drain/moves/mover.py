@@ -76,7 +76,7 @@ class Mover:
             pods.values(),
             [pod for namespace in {pod.namespace for pod, _ in pods.values()} for pod in pods_in(writer, namespace)],
             most=params.parallel,
-            patience_s=params.replacement_timeout_s,
+            wait_limit_s=params.replacement_timeout_s,
             ends_at=ends_at,
             fails_at=math.inf if run.deadline is None else run.deadline - READ_S,
             now=run.clock.now(),
@@ -274,7 +274,7 @@ class Mover:
         pod = late.pods[0]
         if late.delay is not Delay.CRASHES or self._handlings[pod.uid].required or self._shared.has_failed_move:
             return []
-        stranded = stranded_workloads(self._writer, self._run.previous())
+        stranded = stranded_workloads(self._writer, self._run.history())
         neighbors = [name for name in stranded if name.startswith(f"{pod.namespace}/")]
         budgets = self._writer.budgets() if neighbors and not self._run.step.params.disable_eviction else ()
         is_blocked = any(each.covers(pod) and each.healthy - len(late.pods) < each.needed for each in budgets)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay, delay_of, patience_s
+from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay, delay_of, wait_limit_s
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
@@ -133,14 +133,14 @@ class MoveQueue:
         others: Iterable[Pod],  # all pods of their namespaces
         *,
         most: int,  # how many pods may start concurrently, of all Deployments together
-        patience_s: float,  # how long a Deployment waits for its next replacement at most
+        wait_limit_s: float,  # how long a Deployment waits for its next replacement at most
         ends_at: float,  # when all stop waiting, to leave time for the evictions
         fails_at: float = math.inf,  # the same for pods that would be kept, and so need no such time
         now: float,
         turns: MutableMapping[WorkloadKey, object],  # shared by concurrent drains: which one works on a Deployment
     ) -> None:
         self._most = most
-        self._patience_s = patience_s
+        self._wait_limit_s = wait_limit_s
         self._ends_at = ends_at
         self._fails_at = fails_at
         self._turns = turns
@@ -238,11 +238,11 @@ class MoveQueue:
         if not replacing:
             return math.inf
         handling, may_stop_first = replacing[0].handling, workload.deployment.max_unavailable >= workload.serving
-        by_cause = workload.delayed_since + patience_s(workload.delay, handling, may_stop_first=may_stop_first)
+        by_cause = workload.delayed_since + wait_limit_s(workload.delay, handling, may_stop_first=may_stop_first)
         if handling.required:
             return by_cause if workload.delay in FAILURES else math.inf
         latest = self._fails_at if workload.delay in FAILURES and not handling.despite else self._ends_at
-        return min(by_cause, workload.progress_at + (self._patience_s or math.inf), latest)
+        return min(by_cause, workload.progress_at + (self._wait_limit_s or math.inf), latest)
 
     # ---- what has happened -------------------------------------------------------------------------------------------
 

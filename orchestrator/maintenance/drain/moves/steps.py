@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from orchestrator.engine.actions import Converge
-from orchestrator.engine.plan import Decision, Done, Needed, Previous, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable
 from orchestrator.maintenance.drain.moves.give_back import give_back, moving_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
@@ -43,7 +43,7 @@ class EndMoves(Converge):
     def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
         return self.Facts(moving=[pod.key for pod in moving_pods(reader, step.node)])
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Return Needed while a pod is without its ReplicaSet."""
         count = len(facts.moving)
         if not count:

@@ -96,15 +96,15 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     _check(options)
     reader, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
     nodes = reader.nodes()
-    planes = [node for node in nodes if node.control_plane and node.ready]
+    control_planes = [node for node in nodes if node.control_plane and node.ready]
     source = find_source_node(reader, nodes)
-    say(f"Checking {count(len(planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
-    version = read_version(reader, [node.name for node in planes])
+    say(f"Checking {count(len(control_planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
+    version = read_version(reader, [node.name for node in control_planes])
     cluster = _cluster(reader, source.name, options.role)
     edited: tuple[str, ...] = ()
     edits = None
     if options.role == planner.CONTROL_PLANE:
-        hosts = {node.name: host_facts(reader, node.name) for node in planes}
+        hosts = {node.name: host_facts(reader, node.name) for node in control_planes}
         misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
         notes = (f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items())
         edits = read_manual_edits(reader, source.name, version)
@@ -112,7 +112,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     files = ReleaseFiles(options.files, say)
     machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
     machines = [with_files(machine, files, version) for machine in machines]
-    names = tuple(node.name for node in planes)
+    names = tuple(node.name for node in control_planes)
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
     summary, warnings = _summary(machines, request), (*edited, *of_hosts)
     if edits:
@@ -160,9 +160,9 @@ def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -
     """Return the machine with its verified binaries and images, if --files was given."""
     if not files.shown:
         return machine
-    wanted, plane = _parsed(version), machine.role == planner.CONTROL_PLANE
+    wanted, control_plane = _parsed(version), machine.role == planner.CONTROL_PLANE
     programs = tuple(files.program(name, wanted, machine.architecture) for name in KUBERNETES)
-    images = files.images_of_node(wanted, machine.architecture, control_plane=plane)
+    images = files.images_of_node(wanted, machine.architecture, control_plane=control_plane)
     return replace(machine, files=StageFiles.Params(programs=programs, images=images))
 
 
@@ -194,12 +194,12 @@ def _check_form(flag: str, values: Sequence[str], form: re.Pattern[str], example
             raise BadUsage(f'invalid {flag} "{value}"', remedy=f"for example {flag} {example}")
 
 
-def read_version(reader: ClusterReader, planes: Sequence[str]) -> str:
+def read_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
     """Return the version of all API servers."""
     nodes = reader.nodes()
     refuse_rancher(nodes)
-    refuse_unfinished(reader, "node add", planes, nodes)
-    hosts = run_all(planes, lambda name: host_facts(reader, name))
+    refuse_unfinished(reader, "node add", control_planes, nodes)
+    hosts = run_all(control_planes, lambda name: host_facts(reader, name))
     versions = {name: host.server for name, host in hosts.items()}
     known = {str(version) for version in versions.values()}
     if len(known) > 1 or None in versions.values():
@@ -214,12 +214,12 @@ def _parsed(version: str) -> Version:
     raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=suggest.orchestrator("status"))
 
 
-def _cluster(reader: ClusterReader, plane: str, role: str) -> ClusterToJoin:
-    cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, "000000", plane))
+def _cluster(reader: ClusterReader, control_plane: str, role: str) -> ClusterToJoin:
+    cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, "000000", control_plane))
     if not cluster.endpoint:
         raise Refused(
             "new nodes cannot discover the cluster: the ConfigMap kube-public/cluster-info is missing",
-            remedy=f"on {plane}: kubeadm init phase bootstrap-token",
+            remedy=f"on {control_plane}: kubeadm init phase bootstrap-token",
         )
     # Source: kubeadm 1.36, `checkIfReadyForAdditionalControlPlane`.
     if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
@@ -246,8 +246,8 @@ def _machines(
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     states = run_all(hosts, lambda host: read_machine(reader, host, plan))
     reached = run_all(hosts, lambda host: _reach(reader, host, cluster.endpoint))
-    plane = next(node.name for node in nodes if node.control_plane and node.ready)
-    clocks = run_all((plane, *hosts), lambda host: _read_clock(app, host))
+    control_plane = next(node.name for node in nodes if node.control_plane and node.ready)
+    clocks = run_all((control_plane, *hosts), lambda host: _read_clock(app, host))
     needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files))
     problems: dict[str, str] = {}
     names: dict[str, str] = {}
@@ -259,10 +259,13 @@ def _machines(
             found = f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
         if not found:
             found = _role_problem(reader, host, cluster, needs)
-        late_s = clocks[plane] - clocks[host]
+        late_s = clocks[control_plane] - clocks[host]
         if not found and abs(late_s) > CLOCK_ERROR_S:
             how = "behind" if late_s > 0 else "ahead of"
-            found = f"its clock is {elapsed(abs(late_s))} {how} {plane}'s", "on that host: timedatectl set-ntp true"
+            found = (
+                f"its clock is {elapsed(abs(late_s))} {how} {control_plane}'s",
+                "on that host: timedatectl set-ntp true",
+            )
         if found:
             problems[f"{host}: {found[0]}"] = found[1]
         names.setdefault(state.name, host)
@@ -273,10 +276,12 @@ def _machines(
         for host, state in states.items()
     ]
     app.machines.add_nodes([node_at_destination(m.name, m.host, m.address) for m in machines])
-    warnings = () if options.files else _source_of_packages(reader, plane, version, states, app.clock.wall())
+    warnings = () if options.files else _source_of_packages(reader, control_plane, version, states, app.clock.wall())
     if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
-        warnings += (f"SELinux becomes permissive on {', '.join(enforcing)}, because {plane} does not enforce it",)
-    return machines, (*warnings, *_single_stack_warnings(reader, hosts, plane, cluster))
+        warnings += (
+            f"SELinux becomes permissive on {', '.join(enforcing)}, because {control_plane} does not enforce it",
+        )
+    return machines, (*warnings, *_single_stack_warnings(reader, hosts, control_plane, cluster))
 
 
 def _reach(reader: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
@@ -286,7 +291,7 @@ def _reach(reader: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
 
 
 def _role_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: RoleNeeds) -> tuple[str, str] | None:
-    if needs.plane:
+    if needs.control_plane:
         return etcd_directory_problem(*read_etcd_directory(reader, host))
     return _local_proxy_problem(reader, host, cluster)
 
@@ -303,13 +308,13 @@ def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoi
 
 
 def _single_stack_warnings(
-    reader: ClusterReader, hosts: Sequence[str], plane: str, cluster: ClusterToJoin
+    reader: ClusterReader, hosts: Sequence[str], control_plane: str, cluster: ClusterToJoin
 ) -> tuple[str, ...]:
     """Warn about hosts that would get only one IP family in a dual-stack cluster."""
-    addresses = dual_stack_addresses(reader.node(plane))
+    addresses = dual_stack_addresses(reader.node(control_plane))
     if not addresses:
         return ()
-    flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, plane, cluster))
+    flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, control_plane, cluster))
     return tuple(
         f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
         for host, own in flags.items()
@@ -323,7 +328,7 @@ def _read_clock(app: Connection, host: str) -> float:
 
 
 def _source_of_packages(
-    reader: ClusterReader, plane: str, version: Version, states: Mapping[str, HostState], now: float
+    reader: ClusterReader, control_plane: str, version: Version, states: Mapping[str, HostState], now: float
 ) -> tuple[str, ...]:
     """Warn if the key of the package repository that new hosts copy from a control plane node expires soon.
 
@@ -339,41 +344,46 @@ def _source_of_packages(
     borrowing = [name for name, own in run_all(list(states), has_own).items() if not own]
     if not borrowing:
         return ()
-    host = host_facts(reader, plane)
+    host = host_facts(reader, control_plane)
     if others := [name for name in borrowing if states[name].family != host.source]:
         has = "was installed without packages" if host.source == FILES.name else f"uses {host.source}"
         raise Refused(
-            f"no repository on {', '.join(others)} has Kubernetes {version}, and {plane} {has}",
+            f"no repository on {', '.join(others)} has Kubernetes {version}, and {control_plane} {has}",
             remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
         )
-    available = parse_available(reader.ask(plane, SOURCES[host.source].offers, line))
+    available = parse_available(reader.ask(control_plane, SOURCES[host.source].offers, line))
     if available.error:
         found = unusable_repository(host, line, available, Severity.ERROR)
-        raise Refused(f"{', '.join(borrowing)} would get the packages of {plane}: {found.text}", remedy=found.remedy)
+        raise Refused(
+            f"{', '.join(borrowing)} would get the packages of {control_plane}: {found.text}", remedy=found.remedy
+        )
     if version not in available.versions:
         raise Refused(
-            f"{version} is not in the package repository of {plane} or of {', '.join(borrowing)}",
+            f"{version} is not in the package repository of {control_plane} or of {', '.join(borrowing)}",
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
     found_keys = expiring_keys(host, available.keys, line, now)
-    return tuple(f"{plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
+    return tuple(f"{control_plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
 
 
 def _warnings(
-    nodes: Sequence[Node], planes: Sequence[planner.NewMachine], cluster: ClusterToJoin, address: ApiAddress | None
+    nodes: Sequence[Node],
+    control_planes: Sequence[planner.NewMachine],
+    cluster: ClusterToJoin,
+    address: ApiAddress | None,
 ) -> tuple[str, ...]:
     """Return what the operator has to do about new control plane nodes."""
     warnings = []
     host = urlsplit(f"//{cluster.endpoint}").hostname
     if address and address.managers:
         if KUBE_VIP not in address.managers.values():
-            new = ", ".join(m.name for m in planes)
+            new = ", ".join(m.name for m in control_planes)
             warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
     elif host not in {name for n in nodes for name in (n.name, *(a.address for a in n.addresses))}:
-        new = ", ".join(f"{m.address}:6443" for m in planes)
+        new = ", ".join(f"{m.address}:6443" for m in control_planes)
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
-    total = len(planes) + sum(node.control_plane for node in nodes)
+    total = len(control_planes) + sum(node.control_plane for node in nodes)
     if total % 2 == 0:
         warnings.append(f"{total} etcd members tolerate no more failures than {total - 1}: add another one soon")
     return tuple(warnings)

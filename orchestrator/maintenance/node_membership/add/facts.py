@@ -112,7 +112,7 @@ def machine_problem(
     # The first problem explains the others.
     found = (
         *_used(machine, nodes, cluster.ca_pem),
-        *_unfit(machine, plane=role.plane),
+        *_unfit(machine, control_plane=role.control_plane),
         *_old(machine, cluster, role),
         *_without_source(machine, role),
         *_behind_firewall(machine, cluster, role),
@@ -140,16 +140,16 @@ def _used(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[tuple
         yield f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", RENAME
 
 
-def _unfit(machine: HostState, *, plane: bool) -> Iterator[tuple[str, str]]:
+def _unfit(machine: HostState, *, control_plane: bool) -> Iterator[tuple[str, str]]:
     """Yield what the host lacks."""
     larger = "use a larger machine"
     if not _NODE_NAME.fullmatch(machine.name):
         yield f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."', RENAME
     if not machine.systemd:
         yield "it does not use systemd", "use a host with systemd"
-    if plane and machine.cpus < CONTROL_PLANE_CPUS:
+    if control_plane and machine.cpus < CONTROL_PLANE_CPUS:
         yield f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger
-    if plane and machine.memory_bytes < CONTROL_PLANE_BYTES:
+    if control_plane and machine.memory_bytes < CONTROL_PLANE_BYTES:
         needed = size(CONTROL_PLANE_BYTES)
         yield f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger
     if machine.free_bytes < DISK_BYTES:
@@ -201,7 +201,7 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds
     if not zones or re.search(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", zones, re.MULTILINE):
         return
     ranges = [(int(low), int(high or low)) for low, high in re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)]
-    needed = (6443, 10250, *(() if "etcd-" in zones else (2379, 2380))) if role.plane else (10250,)
+    needed = (6443, 10250, *(() if "etcd-" in zones else (2379, 2380))) if role.control_plane else (10250,)
     closed = [f"{port}/tcp" for port in needed if not any(low <= port <= high for low, high in ranges)]
     if closed:
         opening = " ".join(f"--add-port={port}" for port in closed)
@@ -219,7 +219,7 @@ class RoleNeeds:
     """What the host is to become."""
 
     version: Version  # of Kubernetes
-    plane: bool  # a control plane node
+    control_plane: bool  # a control plane node
     accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
     files: bool = False  # it gets binaries instead of Kubernetes packages
 

@@ -10,7 +10,7 @@ from msgspec import structs
 
 from orchestrator import suggest
 from orchestrator.accepting import accepted_subjects
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.health.steps import HealthGate
@@ -66,13 +66,13 @@ def kubeadm_checks(accept: Sequence[str]) -> tuple[str, ...]:
 def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) -> Plan:
     """Prepare all machines and join the workers in parallel; then join control plane nodes one at a time."""
     build = PlanBuilder(plan=name)
-    planes = [machine for machine in machines if machine.role == CONTROL_PLANE]
+    control_planes = [machine for machine in machines if machine.role == CONTROL_PLANE]
     workers = [machine for machine in machines if machine.role == WORKER]
     build.wave(
-        *(prepare_steps(build, machine, request) for machine in planes),
+        *(prepare_steps(build, machine, request) for machine in control_planes),
         *(add_steps(build, machine, request) for machine in workers),
     )
-    for machine in planes:
+    for machine in control_planes:
         build.wave(join_steps(build, machine, request))
         request = replace(request, control_planes=(*request.control_planes, machine.name))
     return build.plan(KIND, f"add {', '.join(machine.name for machine in machines)}")
@@ -98,16 +98,16 @@ def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) 
 
 def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
     """Yield the steps that turn a prepared host into a Ready node."""
-    common, plane = _common(machine, request), machine.role == CONTROL_PLANE
+    common, control_plane = _common(machine, request), machine.role == CONTROL_PLANE
     join = JoinCluster.Params(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
     yield build.step(machine.name, join, JOIN_S)
     if request.labels:
         yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), FILE_S)
     gate = HealthGate.Params(
-        checks=("node", *(("components", "api", "etcd") if plane else ()), "daemons", "kubelet", "pods"),
+        checks=("node", *(("components", "api", "etcd") if control_plane else ()), "daemons", "kubelet", "pods"),
         version=request.version,
-        control_planes=(*request.control_planes, machine.name) if plane else request.control_planes,
-        lasts_s=LASTS_S if plane else 0.0,
+        control_planes=(*request.control_planes, machine.name) if control_plane else request.control_planes,
+        lasts_s=LASTS_S if control_plane else 0.0,
         noted="",
         **place_of(machine),
     )
@@ -129,14 +129,14 @@ def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
     }
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Clean the hosts that have not finished joining, in reverse order, and delete their tokens.
 
     Refuse if all of them have finished.
     """
     build = PlanBuilder(of_run=run)
-    begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in previous]
-    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in previous}
+    begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in history]
+    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}
     if begun and serving >= {step.node for step in begun}:
         names = [step.node for step in begun]
         raise Refused(

@@ -24,8 +24,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -114,7 +114,7 @@ class PrepareMachine(Converge):
             trace=job_status(reader, step).state,
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked on a host that is in use."""
         if facts.prepared:
             return Done("installed")
@@ -131,11 +131,11 @@ class PrepareMachine(Converge):
                 _check_machine(writer, step)
             run.guard()
             _claim(writer, step)
-            plane = p.control_planes[0]
-            cluster = parse_cluster(plane, writer.ask(plane, CLUSTER, token_id(step), step.node))
+            control_plane = p.control_planes[0]
+            cluster = parse_cluster(control_plane, writer.ask(control_plane, CLUSTER, token_id(step), step.node))
             traits = {"files": p.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.swap}
             collect = invocation(SETTINGS, minor=minor(version), traits=[name for name, has in traits.items() if has])
-            done = run_command(writer, plane, collect, timeout_s=SHORT_S, private=True)
+            done = run_command(writer, control_plane, collect, timeout_s=SHORT_S, private=True)
             _write(writer, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
         if p.files:
             argv = invocation(PREPARE, plan=p.plan, version="", release=str(version))
@@ -161,8 +161,8 @@ def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
 
 def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> None:
     """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
-    p, plane = step.params, step.params.control_planes[0]
-    cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
+    p, control_plane = step.params, step.params.control_planes[0]
+    cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
     # The accepted checks are only known to the next step, which applies them.
     needs = RoleNeeds(target_version(step), p.control_plane, accept=("SystemVerification",), files=p.files)
     nodes = [node.name for node in reader.nodes()]
@@ -177,10 +177,10 @@ def _check_passwords(step: Step[PrepareMachine.Params], done: Completed) -> None
     last = output.rpartition("Building dependency tree")[2]  # an installation had begun: it did without the source
     refused = re.search(r"Failed to fetch (\S+)\s+401\s", last) if done.rc else None
     if refused:
-        source, plane = urlsplit(refused[1]).hostname, step.params.control_planes[0]
+        source, control_plane = urlsplit(refused[1]).hostname, step.params.control_planes[0]
         raise CommandFailed(
             f"{step.node}: the apt source {source} requires a password (401 Unauthorized)",
-            remedy=f"on {plane}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
+            remedy=f"on {control_plane}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
             f"/etc/apt/auth.conf.d/kubernetes.conf on {step.node}, then resume",
             rc=done.rc,
         )
@@ -215,8 +215,8 @@ class JoinCluster(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         p = step.params
         machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
-        plane = p.control_planes[0]
-        cluster = parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node))
+        control_plane = p.control_planes[0]
+        cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
         _, lacking = _members(reader, step) if p.control_plane else ((), ())
         return self.Facts(
             joining=machine.joining,
@@ -227,7 +227,7 @@ class JoinCluster(Converge):
             trace=job_status(reader, step).state,
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while etcd would reject a new member. Done when the node is registered and the token is gone."""
         if facts.joined and facts.node:
             return Needed("delete its token", again=True) if facts.token else Done("joined")
@@ -260,13 +260,13 @@ class JoinCluster(Converge):
         _claim(writer, step)
         if facts.joining:  # kubeadm starts over, and the member's data is gone
             _remove_members(writer, step)
-        plane = p.control_planes[0]
-        drop_cached_facts(writer, plane)
-        cluster = parse_cluster(plane, writer.ask(plane, CLUSTER, identity, step.node))
+        control_plane = p.control_planes[0]
+        drop_cached_facts(writer, control_plane)
+        cluster = parse_cluster(control_plane, writer.ask(control_plane, CLUSTER, identity, step.node))
         secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
         argv = invocation(OPEN, token_id=identity, delete_node=step.node if facts.joining else "")
-        run_command(writer, plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
-        flags = read_kubelet_flags(writer, step.node, plane, cluster)
+        run_command(writer, control_plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
+        flags = read_kubelet_flags(writer, step.node, control_plane, cluster)
         pins = _pins(cluster.ca_pem)
         settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
         files = _control_plane_files(writer, step, settings) if p.control_plane else {}
@@ -296,13 +296,13 @@ def _control_plane_files(
     return {**files, "certificates.tar": shared.stdout}
 
 
-def read_kubelet_flags(reader: ClusterReader, host: str, plane: str, cluster: ClusterToJoin) -> dict[str, str]:
-    """Return the flags, without dashes, that the kubelet of a new host needs to be like that of the node `plane`."""
+def read_kubelet_flags(reader: ClusterReader, host: str, control_plane: str, cluster: ClusterToJoin) -> dict[str, str]:
+    """Return the flags, without dashes, that a new host's kubelet needs to match the one on `control_plane`."""
     server = urlsplit(f"//{cluster.endpoint}").hostname or ""
-    addresses = dual_stack_addresses(reader.node(plane))
+    addresses = dual_stack_addresses(reader.node(control_plane))
     flags = parse_flags(reader.ask(host, KUBELET_FLAGS, server, cluster.resolver, *addresses))
     # Source: "Cloud Controller Manager Administration": each kubelet needs it, and the provider gives addresses.
-    if "--cloud-provider=external" in host_facts(reader, plane).arguments:
+    if "--cloud-provider=external" in host_facts(reader, control_plane).arguments:
         return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
     return flags
 
@@ -377,7 +377,7 @@ class LabelNode(Converge):
         node = find_node(reader, step.node)
         return self.Facts(labels=[f"{key}={value}" for key, value in node.labels.items()] if node else [])
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         missing = [label for label in step.params.labels if label not in facts.labels]
         return Needed(f"set {', '.join(missing)}") if missing else Done("set")
 
@@ -407,7 +407,7 @@ class UndoMachine(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         p, node = step.params, find_node(reader, step.node)
         machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
-        plane = p.control_planes[0]
+        control_plane = p.control_planes[0]
         pods = reader.pods_on(step.node).pods if node else ()
         return self.Facts(
             own=machine.own,
@@ -418,10 +418,10 @@ class UndoMachine(Converge):
                 for pod in pods
                 if not (pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _OWN_PODS))
             ],
-            token=parse_cluster(plane, reader.ask(plane, CLUSTER, token_id(step), step.node)).token,
+            token=parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node)).token,
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node runs workloads."""
         if not facts.own and not facts.token:
             return Done("the host is clean")

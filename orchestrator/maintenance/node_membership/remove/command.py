@@ -88,9 +88,9 @@ def prepare(
         _refuse_last_holder(address, names)
         warnings += api_address.describe(address, names)
         request = replace(request, api_address=address)
-        for plane in targets:
-            files, notes = find_site_files(reader, plane, [node.name for node in staying if node.control_plane])
-            targets[plane] = replace(targets[plane], files=files)
+        for control_plane in targets:
+            files, notes = find_site_files(reader, control_plane, [node.name for node in staying if node.control_plane])
+            targets[control_plane] = replace(targets[control_plane], files=files)
             warnings += notes
     ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
     replicas = forecast_replicas(reader, request.safeguards.checks, names)
@@ -138,17 +138,17 @@ def _control_planes(
     app: Connection, removed: Sequence[Node], staying: Sequence[Node], say: Callable[[str], None]
 ) -> tuple[dict[str, RemoveTarget], list[str]]:
     """Return the control plane nodes to remove, with their etcd members, and warnings."""
-    planes, others = [n for n in removed if n.control_plane], [n.name for n in staying if n.control_plane]
-    if not planes:
+    control_planes, others = [n for n in removed if n.control_plane], [n.name for n in staying if n.control_plane]
+    if not control_planes:
         return {}, []
-    named = ", ".join(node.name for node in planes)
+    named = ", ".join(node.name for node in control_planes)
     if not others:
         raise Refused(
             f"{named}: no control plane node would be left",
             remedy=f"add another one first: {suggest.orchestrator('node add HOST --role control-plane')}",
         )
     endpoint = control_plane_endpoint(app.reader.kubeadm_configuration())
-    for node in planes:
+    for node in control_planes:
         refuse_own_api_server(app, node, "which would be removed")
         if endpoint in (node.name, *(a.address for a in node.addresses)):
             raise Refused(
@@ -156,10 +156,10 @@ def _control_planes(
                 remedy="move that address to another control plane node or a load balancer first",
             )
     say(f"Checking {', '.join(others)}, and which API server each kubelet uses")
-    _refuse_kubelets_servers(app.reader, planes, [node.name for node in staying])
+    _refuse_kubelets_servers(app.reader, control_planes, [node.name for node in staying])
     facts = _read_others(app.reader, others)
     targets, gone = {}, []
-    for node in planes:
+    for node in control_planes:
         own = [m for m in facts.members if _belongs(m, node)]
         gone += [f"{m.id:x}" for m in own]
         if own and (why := lacks_quorum_after(facts, gone)):
@@ -191,16 +191,16 @@ def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> N
     )
 
 
-def _refuse_kubelets_servers(reader: ClusterReader, planes: Sequence[Node], staying: Sequence[str]) -> None:
+def _refuse_kubelets_servers(reader: ClusterReader, control_planes: Sequence[Node], staying: Sequence[str]) -> None:
     """Refuse if remaining kubelets use one of these API servers: a kubelet keeps the address that it joined with."""
     answers = attempt_all(staying, lambda name: sections(reader.ask(name, SERVER)).text("server").strip())
     servers = {answer.item: urlsplit(answer.value).hostname for answer in answers if answer.value}
-    for plane in planes:
-        own = {plane.name, *(address.address for address in plane.addresses)}
+    for control_plane in control_planes:
+        own = {control_plane.name, *(address.address for address in control_plane.addresses)}
         if users := [name for name, server in servers.items() if server in own]:
             raise Refused(
                 f"{count(len(users), 'kubelet')} would lose the API, because /etc/kubernetes/kubelet.conf points to "
-                f"{plane.name} on {', '.join(users[:5])}",
+                f"{control_plane.name} on {', '.join(users[:5])}",
                 remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
             )
 

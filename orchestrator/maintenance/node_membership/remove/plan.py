@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from orchestrator.engine.plan import Plan, PlanBuilder, Previous, Step
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.steps import DisableKeepalived
@@ -128,14 +128,14 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
     build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), ""))
-    end_drains(build, plan, previous)
-    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in previous}
-    resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in previous}
+    end_drains(build, plan, history)
+    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in history}
+    resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in history}
     found = {
-        step.node: was_unschedulable(previous, step.id) for step in plan.steps_of(Cordon.Params) if step.id in previous
+        step.node: was_unschedulable(history, step.id) for step in plan.steps_of(Cordon.Params) if step.id in history
     }
     steps = (
         build.step(
@@ -145,12 +145,12 @@ def undo(run: str, plan: Plan, previous: Previous) -> Plan:
                 old=leaving[node].old if node in leaving else (),
                 reset=resets.get(node, ""),
                 halted=node in leaving and not leaving[node].unreachable,
-                keepalived=node in handover.paused_nodes(plan, previous),
+                keepalived=node in handover.paused_nodes(plan, history),
             ),
             PATCH_TIMEOUT_S,
         )
         for node in plan.nodes()
-        if any(step.id in previous for step in plan.steps() if step.node == node)
+        if any(step.id in history for step in plan.steps() if step.node == node)
     )
     if lanes := [[step] for step in steps]:
         build.wave(*lanes)

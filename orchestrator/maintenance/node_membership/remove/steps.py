@@ -20,7 +20,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import check_result
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Blocked, Decision, Done, Needed, Previous, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.api_address.steps import start_keepalived
 from orchestrator.maintenance.api_address.survey import read_addresses
@@ -77,7 +77,7 @@ class WaitForVolumes(AwaitDetach):
     class Params(StepParams, frozen=True):
         """No parameters: the step waits for all volumes of its node."""
 
-    def decide(self, facts: AwaitDetach.Facts, step: Step[Any], previous: Previous) -> Decision:
+    def decide(self, facts: AwaitDetach.Facts, step: Step[Any], history: History) -> Decision:
         """Done without volumes, or after the wait."""
         if not facts.attached:
             return Done("no volume is attached")
@@ -116,7 +116,7 @@ class LeaveEtcd(MemberListStep):
             heir=f"{heirs[0].id:x}" if heirs else "",
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := without_quorum(facts):
             return blocked
@@ -142,7 +142,7 @@ class LeaveEtcd(MemberListStep):
             run_command(writer, step.node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
         drop_cached_facts(writer, *asked.params.others)
         facts = self.probe(writer, step)
-        if isinstance(self.decide(facts, step, {}), Needed) and not facts.leads:
+        if isinstance(self.decide(facts, step, History()), Needed) and not facts.leads:
             if not step.params.unreachable:
                 run.guard()
                 writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
@@ -194,7 +194,7 @@ class ResetHost(Converge):
             socket=cri_socket(answer),
         )
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is schedulable, or has the last working API server."""
         finished = facts.trace == "absent" or (facts.trace == "ended" and facts.rc == 0)
         if finished and not facts.left:
@@ -206,7 +206,7 @@ class ResetHost(Converge):
             )
         if facts.last_api:
             return Blocked(facts.last_api, repair_api_hint())
-        return Needed(f"{why}; left: {', '.join(facts.left[:5])}" if previous and facts.left else why)
+        return Needed(f"{why}; left: {', '.join(facts.left[:5])}" if history.has_started and facts.left else why)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
@@ -246,7 +246,7 @@ class DeleteSiteFiles(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(left=list(list_paths(reader, step.node, step.params.files).existing))
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed(f"delete {', '.join(facts.left)}") if facts.left else Done("deleted")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -274,9 +274,9 @@ class DeleteNode(Converge):
         node = find_node(reader, step.node)
         return self.Facts(uid=node.uid if node else "")
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when it is gone, even if another node has since joined under its name."""
-        before = recorded(previous, step.id, self.Facts) or facts
+        before = recorded(history, step.id, self.Facts) or facts
         if not facts.uid or facts.uid != before.uid:
             return Done("deleted")
         return Needed("delete the Node object", again=True)
@@ -318,7 +318,7 @@ class ReturnNode(Converge):
         paused = step.params.keepalived and read_addresses(reader, step.node).paused
         return self.Facts(**msgspec.structs.asdict(self._cordon.probe(reader, step)), halted=halted, paused=paused)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Leave a partly removed node alone."""
         if facts.lost:
             return Done(f"cannot be undone: {facts.lost}")
@@ -326,7 +326,7 @@ class ReturnNode(Converge):
             return Needed("start the kubelet, which that run stopped")
         if facts.paused:
             return Needed("start keepalived, which that run stopped")
-        return self._cordon.decide(facts, step.read(RestoreScheduling.Params), previous)
+        return self._cordon.decide(facts, step.read(RestoreScheduling.Params), history)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.halted:
@@ -338,7 +338,7 @@ class ReturnNode(Converge):
             run.guard()
             start_keepalived(writer, step.node)
             facts = self.probe(writer, step)
-        if isinstance(self.decide(facts, step, {}), Needed):
+        if isinstance(self.decide(facts, step, History()), Needed):
             self._cordon.apply(writer, step, facts, run)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from orchestrator.engine.plan import Plan, Previous, Step
+from orchestrator.engine.plan import History, Plan, Step
 from orchestrator.maintenance.drain import plan as cordons
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.node_membership.add import plan as add
@@ -102,15 +102,15 @@ def _leave(
         yield steps.build.step(one.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
 
 
-def undo(run: str, plan: Plan, previous: Previous) -> Plan:
+def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
     old = {step.node for step in plan.steps_of(DeleteNode.Params)}
     new = {step.node for step in plan.steps_of(PrepareMachine.Params)}
-    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in previous}  # the last step of a lane
+    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a lane
     parts = (
-        cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), previous),
-        remove.undo(run, _lanes_of(plan, old), previous),
-        add.undo(run, _lanes_of(plan, new - serving), previous),
+        cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), history),
+        remove.undo(run, _lanes_of(plan, old), history),
+        add.undo(run, _lanes_of(plan, new - serving), history),
     )
     return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
 

@@ -19,8 +19,8 @@ from orchestrator.engine.plan import (
     Blocked,
     Decision,
     Done,
+    History,
     Needed,
-    Previous,
     Step,
     StepFacts,
     StepParams,
@@ -59,7 +59,7 @@ class CreateMachine(Converge):
         machine = created.read(reader.local_file(created.file_name(step.node)))
         return self.Facts(address=machine.address if machine and machine.plan == step.params.plan else None)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.address is None:
             return Needed(f"a machine for {step.node}, to replace {step.params.replaces}")
         return Done(f"its address is {facts.address}")
@@ -101,7 +101,7 @@ class DestroyMachine(RunOnce):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(node=find_node(reader, step.node) is not None)
 
-    def decide(self, facts: Facts, step: Step[Params], previous: Previous) -> Decision:
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is in the cluster."""
         work = " ".join(step.params.argv)[:120]
         if facts.node:

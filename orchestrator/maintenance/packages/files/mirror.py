@@ -82,7 +82,7 @@ class Mirror:
         content = bytearray()
         return bytes(content) if self._get("GET", path, checksums.MAX_BYTES, content.extend) else None
 
-    def _get(self, method: str, path: str, most_bytes: int, write: Callable[[bytes], object]) -> bool:
+    def _get(self, method: str, path: str, max_bytes: int, write: Callable[[bytes], object]) -> bool:
         """Send a request. Return False if the file does not exist."""
         url = shown = f"{self.url}/{path}"
         try:
@@ -99,8 +99,8 @@ class Mirror:
                     if answer.status != 200:
                         raise Refused(f"{shown}: {answer.status} {answer.reason}", remedy=web.REMEDY)
                     for piece in answer.stream(1 << 20, decode_content=False):
-                        most_bytes -= len(piece)
-                        if most_bytes < 0:
+                        max_bytes -= len(piece)
+                        if max_bytes < 0:
                             raise Refused(f"{shown} is too large", remedy="check the URL")
                         write(piece)
                     return True

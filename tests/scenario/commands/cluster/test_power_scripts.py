@@ -18,7 +18,7 @@ def host(tmp_path):
 
 
 def test_kubelet_is_held_down_before_containers_stop_and_starts_again(host):
-    stopped = host.invoke("commands/cluster/halt.sh", units="kubelet.service", patience_s="5", containers=["c1=20"])
+    stopped = host.invoke("commands/cluster/halt.sh", units="kubelet.service", wait_limit_s="5", containers=["c1=20"])
     held = host.path(HOLD).exists()
     started = host.invoke("commands/cluster/wake.sh", units="kubelet.service")
 

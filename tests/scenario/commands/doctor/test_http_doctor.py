@@ -42,7 +42,7 @@ def api():
 
 def examined(path, commands=("doctor",), **settings):
     """The findings by check name, in their order."""
-    app = App(ConnectionSettings(str(path), **{"patience_s": 0.2, **settings}), NullSink())
+    app = App(ConnectionSettings(str(path), **{"retry_timeout_s": 0.2, **settings}), NullSink())
     found = {f.check: f for f in doctor.examine(app, commands)}
     if "session" in vars(app):
         app.session._client.close()
@@ -116,7 +116,7 @@ def test_a_server_that_is_down_is_one_finding_and_the_credentials_are_still_look
     path = api.kubeconfig(tmp_path)
     api.down()
 
-    found = examined(path, patience_s=2.0)  # enough for a second attempt on a busy machine
+    found = examined(path, retry_timeout_s=2.0)  # enough for a second attempt on a busy machine
 
     assert found["connection"].severity is Severity.ERROR
     assert api.url in found["connection"].text

@@ -272,7 +272,7 @@ def test_named_hosts_do_not_need_the_api():
 
 @pytest.fixture
 def pool(home):
-    with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0) as made:
+    with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0) as made:
         yield made
 
 
@@ -285,7 +285,7 @@ def nobody():
 def test_other_hosts_are_checked_if_one_is_unreachable(server, known_hosts, home, pool, nobody):
     known_hosts.write_text(server.known)
     (home / ".ssh/config").write_text(settings("node-1", server.port) + settings("node-2", nobody))
-    with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0) as hosts:
+    with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0) as hosts:
         found = reach.check(hosts, [SshLocation("node-2", ""), SshLocation("node-1", "")], at_once=2)
 
         assert [(h.name, bool(h.error)) for h in found] == [("node-2", True), ("node-1", False)]
@@ -304,7 +304,7 @@ def test_a_host_without_root_access_is_reached_but_fails(server, known_hosts, ho
         patch.setenv("PATH", f"{home}:/usr/bin:/bin")
         (home / "sudo").write_text("#!/bin/sh\nexit 1\n")
         (home / "sudo").chmod(0o755)
-        with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0) as hosts:
+        with HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0) as hosts:
             (found,) = reach.check(hosts, [SshLocation("node-1", "")], at_once=1)
 
     assert (found.user, found.root) == ("ann", "")
@@ -321,7 +321,7 @@ def test_failures_of_several_hosts_are_all_named(server, known_hosts, home):
     known_hosts.write_text(server.known.replace("[127.0.0.1]", "[127.0.0.*]"))
     server.keys = [paramiko.ECDSAKey.generate()]
     (home / ".ssh/config").write_text(settings("node-*", server.port))
-    hosts = HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0)
+    hosts = HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0)
 
     with pytest.raises(HostKeyChanged, match="node-1") as caught:
         reach.keys(hosts, [SshLocation("node-1", ""), SshLocation("node-2", "")], replacing=False)
@@ -332,7 +332,7 @@ def test_failures_of_several_hosts_are_all_named(server, known_hosts, home):
 def test_keys_are_refused_without_a_known_hosts_file(server, home):
     (home / ".ssh/config").write_text(settings("node-1", server.port, UserKnownHostsFile="none"))
     with (
-        HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), patience_s=0.0) as hosts,
+        HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0) as hosts,
         pytest.raises(BadUsage, match="UserKnownHostsFile"),
     ):
         reach.keys(hosts, [SshLocation("node-1", "")], replacing=False)

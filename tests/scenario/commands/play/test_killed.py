@@ -12,7 +12,7 @@ from tests.fakes import wire
 
 pytestmark = pytest.mark.slow
 
-PATIENCE_S = 300
+RETRY_TIMEOUT_S = 300
 
 
 @pytest.fixture
@@ -34,12 +34,12 @@ def draining(desk, api):
         said += line
     yield playing
     playing.kill()
-    playing.communicate(timeout=PATIENCE_S)
+    playing.communicate(timeout=RETRY_TIMEOUT_S)
 
 
 def wait_for_end(desk, playing):
     """Wait for the programs of a killed playbook, and for the shells that end them, which keep its runs locked."""
-    playing.communicate(timeout=PATIENCE_S)
+    playing.communicate(timeout=RETRY_TIMEOUT_S)
     for run in desk.path.rglob("runs/*-*"):
         journal.wait_until_free(run)
 
@@ -123,7 +123,7 @@ def test_lock_is_held_while_an_orphaned_command_still_runs(desk, api, states, dr
 def test_a_request_to_stop_that_only_the_playbook_gets_reaches_its_command(desk, states, draining):
     """`kill`, a cancelled CI job and Kubernetes send SIGTERM to one process."""
     draining.terminate()
-    _, err = draining.communicate(timeout=PATIENCE_S)
+    _, err = draining.communicate(timeout=RETRY_TIMEOUT_S)
 
     assert draining.returncode == 130, err
     assert states() == {"drain": "stopped", "play": "stopped"}
@@ -135,7 +135,7 @@ def test_sigterm_reaches_all_processes_of_a_script(desk, states):
     while playing.stderr.readline() != "begun\n":
         pass
     playing.terminate()
-    _, err = playing.communicate(timeout=PATIENCE_S)
+    _, err = playing.communicate(timeout=RETRY_TIMEOUT_S)
 
     assert playing.returncode == 130, err
     assert "\nlate\n" not in err
@@ -178,7 +178,7 @@ steps:
     with desk.start("play", "drain.yaml", "--yes") as other:
         with (desk.path / "fifo").open("w"):  # another run holds the cluster
             refused = desk.run("resume", run)
-        other.communicate(timeout=PATIENCE_S)
+        other.communicate(timeout=RETRY_TIMEOUT_S)
 
     assert (failed.code, refused.code) == (11, 21)
     assert desk.told() == ["always", "failed"]

@@ -12,7 +12,7 @@ import pytest
 from orchestrator.cli.main import main
 from tests.api.command import Command
 from tests.fakes.resources import CONFIG_MAPS, DEPLOYMENTS, NAMESPACES, SECRETS, WritableApi, item, resource
-from tests.fakes.server import PATIENCE_S, HangUp, ok, said
+from tests.fakes.server import RETRY_TIMEOUT_S, HangUp, ok, said
 
 SERVICES = resource("services", "Service")
 ROLES = resource("clusterroles", "ClusterRole", namespaced=False)
@@ -218,13 +218,13 @@ def test_a_restore_that_was_killed_is_resumed(cluster, export, tmp_path):
         """Delay the response to the first Deployment until the process has exited."""
         if _creates(request, "deployments") and not killed.is_set():
             arrived.set()
-            killed.wait(PATIENCE_S)
+            killed.wait(RETRY_TIMEOUT_S)
             return HangUp()
         return None
 
     cluster.refuses = hold
     restore = program.start("resources", "restore", str(export), "-n", "shop", "--yes")
-    assert arrived.wait(PATIENCE_S), program.stderr
+    assert arrived.wait(RETRY_TIMEOUT_S), program.stderr
     restore.kill()
     restore.wait()
     killed.set()

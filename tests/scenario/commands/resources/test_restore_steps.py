@@ -9,7 +9,7 @@ from orchestrator.commands.resources.restore.records import Entry, Owner, Record
 from orchestrator.commands.resources.restore.steps import RETRY_S, ApplyObjects, FinishRestore
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.events import NullSink
-from orchestrator.engine.plan import Blocked, Done
+from orchestrator.engine.plan import Blocked, Done, History
 from orchestrator.kube.objects import ApiObjects
 from tests.fakes.resources import CONFIG_MAPS, WritableApi, item
 from tests.fakes.server import said
@@ -57,7 +57,7 @@ def carry_out(action, planned, writer, clock):
     """Apply a step, and decide it again."""
     run = StepContext("run-1", planned, None, clock, lambda *_, **__: None, lambda: None)
     action.apply(writer, planned, action.probe(writer, planned), run)
-    return action.decide(action.probe(writer, planned), planned, {})
+    return action.decide(action.probe(writer, planned), planned, History())
 
 
 def wave(objects, existing="skip"):
@@ -112,7 +112,7 @@ def test_a_resumed_run_does_not_delete_the_new_object(api, writer, records, cloc
 def test_wave_is_blocked_without_the_local_copies(writer, records):
     action = ApplyObjects()
 
-    assert isinstance(action.decide(action.probe(writer, wave(1)), wave(1), {}), Blocked)
+    assert isinstance(action.decide(action.probe(writer, wave(1)), wave(1), History()), Blocked)
 
 
 def test_an_object_without_its_owner_stays_and_is_reported(api, writer, records, clock):

@@ -9,7 +9,7 @@ from orchestrator.cluster.protocols import JobStatus
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.errors import CommandFailed, Refused
 from tests.fakes.apt_scripts import DOWNGRADE
 from tests.fakes.mentions import Mentions
@@ -100,10 +100,10 @@ def carried_out(doing, writer, it, before=None):
 def test_rollback_is_done_when_manifests_and_processes_are_old(site):
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **BACK)
 
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), Done)
     upgraded(site)
     site.pass_time(FRESH_S)
-    found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
+    found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History())
     assert isinstance(found, Needed)
     assert "kube-apiserver v1.37.2" in found.why
 
@@ -113,17 +113,17 @@ def test_old_manifest_without_its_process_is_not_done(site):
     machine.manifests = {name: "3.6.8-0" if name == "etcd" else "1.36.3" for name in machine.manifests}
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **BACK)
 
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Needed)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), Needed)
 
 
 def test_data_is_restored_once_even_if_the_static_pods_are_already_old(site):
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
 
-    before = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
+    before = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History())
     writer.ran = JobStatus("ended", 0)
     assert isinstance(before, Needed)
     assert "/etc/kubernetes/tmp/copy/etcd" in before.why
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), Done)
 
 
 def test_script_gets_the_backups_to_restore(site):
@@ -150,7 +150,7 @@ def test_wrong_version_after_the_restore_blocks_immediately(site):
     writer.ran = JobStatus("ended", 0)
     machine.manifests |= {"kube-scheduler": "1.36.3", "kube-controller-manager": "1.36.3"}
 
-    found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {})
+    found = RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History())
 
     assert isinstance(found, Blocked)
     assert found.why == Mentions("kube-apiserver", OLD)
@@ -162,15 +162,15 @@ def test_rollback_of_only_etcd_waits_for_it(site):
     it = step("kubeadm.rollback", **{**BACK, "etcd": "v3.6.8"})
     machine.manifests["etcd"] = machine.components["etcd"] = "3.7.0-0"
 
-    assert RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}) == Needed(
+    assert RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()) == Needed(
         Mentions("etcd", "v3.7.0", "v1.36.3")
     )
     writer.ran, machine.manifests["etcd"] = JobStatus("ended", 0), "3.6.8-0"
     site.pass_time(FRESH_S)
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Needed)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), Needed)
     machine.components["etcd"] = "3.6.8-0"
     site.pass_time(FRESH_S)
-    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, {}), Done)
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), Done)
 
 
 PLANES = ["cp-1", "cp-2", "cp-3"]
@@ -229,9 +229,9 @@ def test_a_failure_says_what_runs(site):
 def test_kubeadm_config_gets_the_old_version(site):
     writer, it = RecordingWriter(site), step("kubeadm.settings", plan="back-1", version=OLD)
 
-    assert isinstance(RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}), Done)
+    assert isinstance(RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, History()), Done)
     site.kubernetes = "1.37.2"
-    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(
+    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, History()) == Needed(
         Mentions("v1.37.2", OLD)
     )
     assert carried_out(RestoreKubeadmSettings(), writer, it)[0][1][0] == "/usr/bin/kubectl"
@@ -255,10 +255,10 @@ def test_kubelet_downgrade_is_done_only_when_the_old_one_runs(site):
     writer = RecordingWriter(site)
     machine.packages = {name: FakePackage("1.36.3") for name in machine.packages}
 
-    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, {}), Needed)
+    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, History()), Needed)
     machine.running = "1.36.3"
     site.pass_time(FRESH_S)
-    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, {}), Done)
+    assert isinstance(DowngradePackages().decide(DowngradePackages().probe(writer, it), it, History()), Done)
 
 
 def test_lost_package_hold_is_detected(site):
@@ -266,7 +266,7 @@ def test_lost_package_hold_is_detected(site):
     site.machines["cp-1"].packages["kubeadm"] = FakePackage("1.36.3", held=False)
     now = DowngradePackages().probe(writer, it)
 
-    assert DowngradePackages().decide(now, it, {it.id: {**stored(now), "held": ["kubeadm"]}}) == Needed(
+    assert DowngradePackages().decide(now, it, History({it.id: {**stored(now), "held": ["kubeadm"]}})) == Needed(
         Mentions("kubeadm")
     )
 
@@ -278,5 +278,7 @@ def test_kubeadm_config_is_not_read_while_the_api_is_down(site):
     del site.machines["cp-1"].components["kube-apiserver"]
     writer = RecordingWriter(site)
 
-    assert isinstance(RestoreKubeadmSettings().decide(asked, it, {}), Done)
-    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, {}) == Needed(Mentions(OLD))
+    assert isinstance(RestoreKubeadmSettings().decide(asked, it, History()), Done)
+    assert RestoreKubeadmSettings().decide(RestoreKubeadmSettings().probe(writer, it), it, History()) == Needed(
+        Mentions(OLD)
+    )

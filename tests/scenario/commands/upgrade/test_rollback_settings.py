@@ -173,7 +173,7 @@ def test_rollback_and_its_undo_can_find_the_host_without_the_api(operator, node)
     interrupt_rollback(operator, after=("start", "cp-1", "1/cp-1/kubeadm.rollback"))
     run = operator.world.read("run-2")
 
-    release = plan_undo("run-2", run.plan, run.previous)
+    release = plan_undo("run-2", run.plan, run.history)
 
     for plan in (run.plan, release):
         assert node.address in {step.read(StepParams).params.address for step in plan.steps()}
@@ -184,6 +184,6 @@ def test_undo_is_refused_once_the_trial_has_ended(operator, node):
     run = operator.world.read("run-2")
 
     with pytest.raises(Refused) as refused:
-        plan_undo("run-2", run.plan, run.previous)
+        plan_undo("run-2", run.plan, run.history)
 
     assert "orchestrator resume run-2" in refused.value.remedy

@@ -370,6 +370,6 @@ def test_preview_includes_the_cleanup(world):
     stage = Stage(world, "host.tidy", "node-1")
     assert isinstance(stage.decide(), Needed)
 
-    stage.previous["1/cp-1/cluster.note"] = {}
+    stage.history["1/cp-1/cluster.note"] = {}
 
     assert stage.decide() == Done(ANY)

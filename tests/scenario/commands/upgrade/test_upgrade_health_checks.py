@@ -31,7 +31,7 @@ def three(tmp_path):
 
 def gate(world, node, *checks, lasts_s=0.0, more="upgraded"):
     """A gate of a plan, with other checks."""
-    stage = Stage(world, "cluster.gate", node, more=more, previous=dict(BEGUN))
+    stage = Stage(world, "cluster.gate", node, more=more, history=dict(BEGUN))
     stage.change(checks=list(checks) or stage.step.params.checks, lasts_s=lasts_s)
     return stage
 
@@ -261,7 +261,7 @@ def test_a_host_that_cannot_be_reached_is_waited_for(three):
 
 def test_a_preview_says_what_a_gate_will_wait_for(world):
     stage = gate(world, "cp-1", "api", "etcd", lasts_s=15.0)
-    stage.previous.clear()
+    stage.history.clear()
 
     assert stage.decide() == Needed(Mentions("etcd", "15"))
 
@@ -381,7 +381,7 @@ def noted(world, node, *checks):
     assert isinstance(note.decide(), Needed)
     assert isinstance(note.apply(), Done)
     assert note.step.id == stage.step.params.noted
-    stage.previous |= note.previous
+    stage.history |= note.history
     return stage
 
 
@@ -398,7 +398,7 @@ def test_baseline_does_not_look_up_why_pods_are_unready(world):
 
 def test_workloads_must_have_as_many_ready_pods_as_before(world):
     stage = noted(world, "node-1", "owners")
-    assert stage.previous[stage.step.params.noted]["owners"] == {
+    assert stage.history[stage.step.params.noted]["owners"] == {
         "ReplicaSet default/web": 4,
         "StatefulSet default/db": 2,
     }
@@ -532,7 +532,7 @@ def test_lasting_health_check_ignores_a_daemon_set_that_was_already_unready(worl
     note = Stage(world, "cluster.note", "cp-1")
     note.apply()
     stage = gate(world, "cp-1", lasts_s=LASTS_S)
-    stage.previous |= note.previous
+    stage.history |= note.history
     began = world.clock.now()
 
     assert stage.apply() == Done(Mentions("15", "DaemonSet", "kube-system/proxy"))
@@ -542,7 +542,7 @@ def test_lasting_health_check_ignores_a_daemon_set_that_was_already_unready(worl
 def test_baseline_from_an_earlier_release_excuses_nothing(world):
     """A run that is resumed: its journal knows of owners and watches only."""
     stage = noted(world, "cp-1", "budgets", "daemons")
-    stage.previous[stage.step.params.noted] = {"owners": {}, "watches": None}
+    stage.history[stage.step.params.noted] = {"owners": {}, "watches": None}
     daemon_unready(world)
     unready(world)
 
@@ -564,7 +564,7 @@ def test_baseline_is_recorded_once_per_process(world):
 def followed(world):
     """The gate before the drain of a control plane, where no scheduler leads."""
     leaderless(world)
-    return Stage(world, "cluster.gate", "cp-1", more="followed", previous=dict(BEGUN))
+    return Stage(world, "cluster.gate", "cp-1", more="followed", history=dict(BEGUN))
 
 
 def test_leaders_are_not_awaited_without_pods_to_drain(world):

@@ -246,7 +246,7 @@ def test_what_a_command_changes_is_in_the_journal_on_disk_before_it_starts(root)
     def look():
         verb, *of = life.effects[-1]
         contents = journal.read(world.place("run-1"))
-        if verb == "start" and (of[1] not in contents.previous or of[1] in contents.done):
+        if verb == "start" and (of[1] not in contents.history or of[1] in contents.done):
             unrecorded.append(of)
 
     life = Life(then=dict.fromkeys(range(1, 200), look))

@@ -51,8 +51,8 @@ class Scripted:
             raise HostUnreachable("broken", remedy="wait")
         self.sent.append(content)
 
-    def receive(self, most_bytes):
-        taken, self.rest = self.rest[: min(most_bytes, 7)], self.rest[min(most_bytes, 7) :]
+    def receive(self, max_bytes):
+        taken, self.rest = self.rest[: min(max_bytes, 7)], self.rest[min(max_bytes, 7) :]
         return taken
 
 

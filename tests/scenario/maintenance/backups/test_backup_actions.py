@@ -728,7 +728,7 @@ def test_only_this_backups_temporary_files_are_deleted(world, recipients):
     stage = stage_of(world, "etcd.unstage")
     assert isinstance(stage.decide(), Needed)
 
-    stage.previous["0/cp-1/etcd.snapshot"] = {}
+    stage.history["0/cp-1/etcd.snapshot"] = {}
 
     assert isinstance(stage.apply(), Done)
     assert {path.name for path in staged(world).parent.iterdir()} == {"backup-2.db", "backup-12.db"}
@@ -739,4 +739,4 @@ def test_cleanup_is_needed_in_a_preview(world):
     stage = stage_of(world, "etcd.unstage")
     assert isinstance(stage.decide(), Needed)
 
-    assert isinstance(replace(stage, previous={"0/cp-1/etcd.snapshot": {}}).decide(), Done)
+    assert isinstance(replace(stage, history={"0/cp-1/etcd.snapshot": {}}).decide(), Done)

@@ -11,7 +11,7 @@ import pyrage
 import pytest
 
 from orchestrator.engine import runs
-from orchestrator.engine.plan import Done, Needed
+from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import (
     BackupError,
@@ -387,7 +387,7 @@ def test_every_step_is_done_after_the_run(root, identity):
     previous = {step.id: {} for step in backups.plan.steps()}
 
     found = {
-        s.action: actions[s.action].decide(actions[s.action].probe(reader, s), s, previous)
+        s.action: actions[s.action].decide(actions[s.action].probe(reader, s), s, History(previous))
         for s in backups.plan.steps()
     }
 

@@ -356,14 +356,14 @@ def test_the_pause_for_dns_shrinks_to_fit_the_timeout(world, cluster):
 
 
 @pytest.mark.parametrize(("timeout_s", "most_s"), [(50.0, 50), (30.0, 40)])
-def test_a_timeout_that_is_enough_for_kubectl_is_enough(world, cluster, timeout_s, most_s):
+def test_a_timeout_that_is_enough_for_kubectl_is_enough(world, cluster, timeout_s, max_s):
     web(cluster, ready_after_s=NEVER_S, stops_after_s=28.0)
     began = world.clock.now()
 
     world.start(drain("node-1", timeout_s=timeout_s))
 
     assert on(cluster, "node-1") == []
-    assert world.clock.now() - began < most_s
+    assert world.clock.now() - began < max_s
 
 
 def test_pods_whose_turn_does_not_come_in_time_are_evicted(world, cluster):

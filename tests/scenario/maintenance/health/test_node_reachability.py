@@ -4,12 +4,12 @@ from unittest.mock import ANY
 
 import pytest
 
-from orchestrator.engine.plan import Done, Needed
+from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiNotFound
 from orchestrator.maintenance.health.reachability import MAX_APPLICATIONS, MAX_ENDPOINTS
 from orchestrator.maintenance.health.steps import KUBELETS_UNASKED
 from tests.fakes.mentions import Mentions
-from tests.fakes.site import HOST_PATIENCE_S
+from tests.fakes.site import HOST_RETRY_TIMEOUT_S
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.stage import Stage
 
@@ -24,7 +24,7 @@ def gate(world, node="node-1", *checks, serving=()):
     stage, baseline = Stage(world, "cluster.gate", node, more="settled"), Stage(world, "cluster.note", node)
     stage.change(checks=checks or ("kubelet", "pods"), serving=serving)
     baseline.apply()
-    stage.previous |= baseline.previous
+    stage.history |= baseline.history
     return stage
 
 
@@ -89,7 +89,7 @@ def test_baseline_is_taken_before_updates_are_installed(world):
     world.machine("node-1").faults["network"] = "routes"
     baseline.apply()
 
-    stage = Stage(world, "cluster.gate", "node-1", more="settled", previous=baseline.previous)
+    stage = Stage(world, "cluster.gate", "node-1", more="settled", history=baseline.history)
     stage.change(checks=("pods",))
 
     assert stage.decide() == Needed(Mentions("node-1", "No route to host"))
@@ -186,7 +186,7 @@ def test_host_without_bash_does_not_block(world):
 
     facts = stage.doing.probe(stage.writer, stage.step)
 
-    assert stage.doing.decide(facts, stage.step, stage.previous) == Done(ANY)
+    assert stage.doing.decide(facts, stage.step, History(stage.history)) == Done(ANY)
 
 
 def test_single_node_cluster_passes(tmp_path):
@@ -206,7 +206,7 @@ def test_unreachable_control_plane_node_times_out_once_and_another_is_used(tmp_p
     later = world.clock.now()
 
     assert first == Needed(Mentions("node-1", "cp-2"))
-    assert later - began == HOST_PATIENCE_S
+    assert later - began == HOST_RETRY_TIMEOUT_S
     assert stage.decide() == first
     assert world.clock.now() == later
 
@@ -219,7 +219,9 @@ def test_proxy_without_kubelet_routes_does_not_block(world):
 
     stage.writer.kubelet_failure = unknown
 
-    assert stage.doing.decide(stage.doing.probe(stage.writer, stage.step), stage.step, stage.previous) == Done(ANY)
+    assert stage.doing.decide(stage.doing.probe(stage.writer, stage.step), stage.step, History(stage.history)) == Done(
+        ANY
+    )
 
 
 def test_missing_kubelet_permission_is_reported_once(world):

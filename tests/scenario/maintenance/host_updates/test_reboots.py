@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.engine.actions import Tools
-from orchestrator.engine.plan import Blocked, Done
+from orchestrator.engine.plan import Blocked, Done, History
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, Refused
 from orchestrator.maintenance.host_updates.options import SystemOptions
@@ -246,4 +246,4 @@ def test_machine_that_has_not_joined_is_done_once_it_has_booted():
 
     before = action.probe(bare, reboot)
 
-    assert isinstance(action.decide(action.probe(bare, reboot), reboot, {reboot.id: stored(before)}), Done)
+    assert isinstance(action.decide(action.probe(bare, reboot), reboot, History({reboot.id: stored(before)})), Done)

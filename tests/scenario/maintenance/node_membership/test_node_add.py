@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.actions import Actions, StepContext, Tools
-from orchestrator.engine.plan import Blocked, Done
+from orchestrator.engine.plan import Blocked, Done, History
 from orchestrator.errors import BadUsage, CommandFailed, Refused
 from orchestrator.kube.model import NodeAddress, OwnerRef, Pod
 from orchestrator.maintenance.node_membership.add.command import AddOptions, prepare
@@ -43,7 +43,7 @@ class Run:
     """A plan that is carried out step by step, without health checks and cleanup, which other tests cover."""
 
     def __init__(self, world, plan):
-        self.world, self.plan, self.previous = world, plan, {}
+        self.world, self.plan, self.history = world, plan, {}
         self.actions = Actions(Tools(FakeClock()))
 
     def __call__(self):
@@ -55,10 +55,10 @@ class Run:
     def reach(self, step):
         action = self.actions[step.action]
         now = action.probe(self.world, step)
-        self.previous.setdefault(step.id, now)
+        self.history.setdefault(step.id, now)
         context = StepContext("run-1", step, None, FakeClock(), lambda *_, **__: None, lambda: None)
         for _ in range(3):
-            decision = action.decide(now, step, self.previous)
+            decision = action.decide(now, step, History(self.history))
             if isinstance(decision, Done):
                 return
             if isinstance(decision, Blocked):
@@ -441,7 +441,7 @@ def test_undo_cleans_the_host_and_deletes_the_node_its_member_and_the_token(worl
     world.etcd = world.etcd.replace("dev-control-plane", "node-4")
     world.ran.clear()
 
-    Run(world, undo("run-1", run.plan, run.previous))()
+    Run(world, undo("run-1", run.plan, run.history))()
 
     assert [(where, what) for where, what, *_ in world.ran] == [
         ("cp-1", "close"), ("cp-1", "etcdctl"), ("node-4", "undo"), ("cp-1", "close"),
@@ -455,7 +455,7 @@ def test_undo_does_not_stop_workloads(world):
     world.pods = (Pod("shop", "web-1", uid="1", node="node-4", phase="Running", ready=True, controller=owner),)
 
     with pytest.raises(Refused, match="shop/web-1"):
-        Run(world, undo("run-1", run.plan, run.previous))()
+        Run(world, undo("run-1", run.plan, run.history))()
 
 
 def test_undo_does_not_delete_an_unmanaged_pod(world):
@@ -463,7 +463,7 @@ def test_undo_does_not_delete_an_unmanaged_pod(world):
     world.pods = (Pod("shop", "by-hand", uid="1", node="node-4", phase="Running", ready=True),)
 
     with pytest.raises(Refused, match="shop/by-hand"):
-        Run(world, undo("run-1", run.plan, run.previous))()
+        Run(world, undo("run-1", run.plan, run.history))()
 
 
 # ---- clusters that differ from kubeadm's defaults ---------------------------------------------------------------

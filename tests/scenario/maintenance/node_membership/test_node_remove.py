@@ -114,7 +114,7 @@ def test_undo_uncordons_intact_nodes_and_reports_the_others(world):
         world.start(plan, life=At(("etcdctl", "member")))
 
     known = world.read()
-    back = plan_undo("run-1", known.plan, known.previous)
+    back = plan_undo("run-1", known.plan, known.history)
     reported = {p.step.node: p.decision for p in world.preview(back)}
     world.clock.sleep(60)
     world.start(back, run="release-1")
@@ -133,7 +133,7 @@ def test_undo_restarts_the_api_server_of_a_node_that_has_not_left_etcd(world):
 
     known = world.read()
     world.clock.sleep(60)
-    world.start(plan_undo("run-1", known.plan, known.previous), run="release-1")
+    world.start(plan_undo("run-1", known.plan, known.history), run="release-1")
 
     assert stopped
     assert world.machine("cp-1").up("kube-apiserver")
@@ -159,7 +159,7 @@ def test_undo_leaves_a_host_that_was_reset(world):
         world.start(prepare(world, "node-2").plan, life=At(("start", "node-2")))
 
     known = world.read()
-    [preview] = world.preview(plan_undo("run-1", known.plan, known.previous))
+    [preview] = world.preview(plan_undo("run-1", known.plan, known.history))
 
     assert "orchestrator node remove node-2" in preview.decision.why
 

@@ -9,7 +9,7 @@ import pytest
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.engine.actions import Actions, StepContext, Tools
-from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.engine.runner import preview
 from orchestrator.errors import ApiNotFound, CommandFailed, Refused
 from orchestrator.kube.versions import WorkerOrder
@@ -58,7 +58,7 @@ def carry_out(action, writer, step):
     clock = FakeClock()
     run = StepContext("run-1", step, None, clock, lambda *_, **__: None, lambda: None)
     action.apply(writer, step, action.probe(writer, step), run)
-    return action.decide(action.probe(writer, step), step, {})
+    return action.decide(action.probe(writer, step), step, History())
 
 
 def creating(*script, plan="upgrade-7"):
@@ -73,7 +73,7 @@ def test_create_command_gets_the_name_and_the_address_is_saved(tmp_path):
     writer, seen = Operator(tmp_path), tmp_path / "seen"
     step = creating(f'cat > {seen}; echo \'{{"address": "10.0.0.7"}}\'')
     action = CreateMachine()
-    assert isinstance(action.decide(action.probe(writer, step), step, {}), Needed)
+    assert isinstance(action.decide(action.probe(writer, step), step, History()), Needed)
 
     assert carry_out(action, writer, step) == Done(Mentions("10.0.0.7"))
 
@@ -95,7 +95,7 @@ def test_a_machine_of_another_run_is_created_again(tmp_path):
     carry_out(action, writer, creating("true"))
     other = creating("true", plan="upgrade-8")
 
-    assert isinstance(action.decide(action.probe(writer, other), other, {}), Needed)
+    assert isinstance(action.decide(action.probe(writer, other), other, History()), Needed)
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,7 @@ def test_a_machine_is_destroyed_only_after_its_node_is_gone(tmp_path):
         "replace.destroy", "a", argv=("sh", "-c", f"cat > {seen}"), run_timeout_s=10.0, address="10.0.0.5",
         provider="cloud://1", removed="3/a/remove.node",
     )  # fmt: skip
-    blocked = action.decide(action.probe(writer, step), step, {})
+    blocked = action.decide(action.probe(writer, step), step, History())
     assert isinstance(blocked, Blocked)
     assert blocked.until == "3/a/remove.node"
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cluster.facts.host import parse_host
-from orchestrator.engine.plan import Blocked, Done, Needed, Step
+from orchestrator.engine.plan import Blocked, Done, History, Needed, Step
 from orchestrator.errors import Refused
 from orchestrator.maintenance.packages.files.facts import ImageArchive, ProgramFile
 from orchestrator.maintenance.packages.sources import FILES, INSTALL_AND_RESTART
@@ -55,7 +55,7 @@ class PlainHost(ShellHost):
         step = Step("0/n1/files.stage", "files.stage", "n1", params, 60.0)
         now = action.probe(self, step)
         action.apply(self, step, now, RUN)
-        return action.decide(now, step, {}), action.decide(action.probe(self, step), step, {})
+        return action.decide(now, step, History()), action.decide(action.probe(self, step), step, History())
 
     def install(self, version):
         return self.run(FILES.install(INSTALL_AND_RESTART), "", "", f"kubelet={version[1:]}-*")

@@ -10,7 +10,7 @@ from orchestrator.kube import replicas, watch
 from orchestrator.kube.wire import NodeObject
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
 from tests.fakes import wire
-from tests.fakes.server import PATIENCE_S, HangUp, Stream, ok, page, said
+from tests.fakes.server import RETRY_TIMEOUT_S, HangUp, Stream, ok, page, said
 
 BUDGETS, DEPLOYMENTS, STATEFUL_SETS, REPLICA_SETS = (path for path, _ in replicas.PATHS.values())
 
@@ -39,7 +39,7 @@ class Told:
     def next(self, about="Deployment"):
         """The next event about a kind, or about all."""
         while True:
-            event = self._events.get(timeout=PATIENCE_S)
+            event = self._events.get(timeout=RETRY_TIMEOUT_S)
             name, fields = event.name.removeprefix("availability."), event.fields
             if name in ("started", "ended"):
                 return name
@@ -175,7 +175,7 @@ def test_an_answer_that_is_not_from_an_api_server_is_reported_and_raises_nothing
 
 def test_exit_does_not_wait_and_emits_nothing_later(api, told, recorder):
     answers = queue.Queue()
-    api.on("GET", DEPLOYMENTS, lambda _: answers.get(timeout=PATIENCE_S))
+    api.on("GET", DEPLOYMENTS, lambda _: answers.get(timeout=RETRY_TIMEOUT_S))
 
     with recorder:
         api.wait_for("GET", DEPLOYMENTS)

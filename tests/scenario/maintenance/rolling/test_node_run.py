@@ -210,7 +210,7 @@ def test_undo_waits_for_the_preparation(operator):
 
 def undo_plan(world):
     known = world.read()
-    return undo(known.run, known.plan, known.previous)
+    return undo(known.run, known.plan, known.history)
 
 
 def test_upgrade_starts_with_the_control_plane_and_skips_nodes_that_have_the_version(operator):

@@ -91,7 +91,7 @@ def flat(plan):
 
 
 def test_members_are_defragmented_one_after_another_in_the_order_given():
-    plan = planner.defragment(["cp-2", "cp-3", "cp-1"], share=0.5, least_bytes=64 * MB)
+    plan = planner.defragment(["cp-2", "cp-3", "cp-1"], share=0.5, min_bytes=64 * MB)
 
     assert flat(plan) == [[(node, "etcd.defragment")] for node in ("cp-2", "cp-3", "cp-1")]
 

@@ -26,7 +26,7 @@ def plan(kept=KEPT, **changes):
     wish = {
         "name": "back-1",
         "owner": "ann@laptop",
-        "planes": ("cp-1", "cp-2"),
+        "control_planes": ("cp-1", "cp-2"),
         "flags": FLAGS,
         "drain_timeout_s": 60.0,
         "data": "",

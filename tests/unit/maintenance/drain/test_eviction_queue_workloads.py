@@ -12,7 +12,7 @@ from orchestrator.maintenance.drain.accounts import Replacing
 from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, EvictionQueue, State
 
 WEB = OwnerRef("ReplicaSet", "web-5d4f", "apps/v1", "u")
-PATIENCE_S = 300.0
+RETRY_TIMEOUT_S = 300.0
 
 
 def pod(number, *, owner=WEB, node="n1", ready=True, **fields):
@@ -26,7 +26,7 @@ def pods(*numbers, **fields):
 
 
 def start(subjects, *budgets, **how):
-    replacing = Replacing({p.uid for p in subjects}, **{"patience_s": PATIENCE_S, **how})
+    replacing = Replacing({p.uid for p in subjects}, **{"wait_limit_s": RETRY_TIMEOUT_S, **how})
     return EvictionQueue(subjects, budgets=budgets, parallel=16, replacing=replacing, now=0.0)
 
 
@@ -129,7 +129,7 @@ def test_each_namespace_is_listed_by_itself():
 
 def test_a_pod_whose_replacement_serves_already_waits_for_no_other():
     queue = EvictionQueue(
-        pods(1, 2), budgets=(), parallel=16, replacing=Replacing({"web-1", "web-2"}, patience_s=PATIENCE_S),
+        pods(1, 2), budgets=(), parallel=16, replacing=Replacing({"web-1", "web-2"}, wait_limit_s=RETRY_TIMEOUT_S),
         held={"web-1": State.MOVING}, now=0.0,
     )  # fmt: skip
 
@@ -178,9 +178,9 @@ def test_it_waits_for_each_next_replacement_as_long_again_and_then_no_more():
     seen(queue, 250.0, pod(5, node="n2"))
     evicted(queue, *due(queue, 250.0))
 
-    assert due(queue, 200.0 + PATIENCE_S - 1) == []
+    assert due(queue, 200.0 + RETRY_TIMEOUT_S - 1) == []
     assert queue.unreplaced == []
-    assert due(queue, 200.0 + PATIENCE_S) == ["web-4"]
+    assert due(queue, 200.0 + RETRY_TIMEOUT_S) == ["web-4"]
     assert [a.name for a in queue.unreplaced] == ["Deployment default/web"]
 
 

@@ -29,7 +29,7 @@ def moves(pods, others=(), *, surge=1, ends_at=math.inf, min_ready_s=0.0, unavai
     count = len(pods) + len(others)
     deployment = Deployment("shop", "web", count, count, "RollingUpdate", surge, min_ready_s, unavailable)
     handling = Handling(**{"moves_first": True, "deployment": deployment, **how})
-    limits = {"most": 16, "patience_s": 300.0, "ends_at": ends_at, "turns": {} if turns is None else turns}
+    limits = {"most": 16, "wait_limit_s": 300.0, "ends_at": ends_at, "turns": {} if turns is None else turns}
     return MoveQueue([(each, handling) for each in pods], [*pods, *others], now=0.0, **limits)
 
 

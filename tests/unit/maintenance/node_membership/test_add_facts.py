@@ -36,14 +36,16 @@ def answer(*heads, **changes):
     return "".join((*sections, *(f"@@{head}\n" for head in heads), "@@end\n"))
 
 
-def problem(*heads, plane=False, version="v1.36.3", accept=(), cluster=CLUSTER, files=False, **changes):
+def problem(*heads, control_plane=False, version="v1.36.3", accept=(), cluster=CLUSTER, files=False, **changes):
     machine = parse_machine("h", answer(*heads, **changes))
-    found = machine_problem(machine, {"node-1", "node-2"}, cluster, RoleNeeds(parse(version), plane, accept, files))
+    found = machine_problem(
+        machine, {"node-1", "node-2"}, cluster, RoleNeeds(parse(version), control_plane, accept, files)
+    )
     return found[0] if found else ""
 
 
 def test_a_bare_host_can_become_a_worker_or_a_control_plane():
-    assert problem() == problem(plane=True) == ""
+    assert problem() == problem(control_plane=True) == ""
 
 
 def test_its_hostname_becomes_the_name_of_the_node_in_lower_case():
@@ -76,7 +78,7 @@ def test_a_host_is_refused_with_one_reason(changes, heads, why):
 
 @pytest.mark.parametrize(("changes", "why"), [({"cpus": "1"}, "1 CPU"), ({"memory": "1000000"}, "1.0 GB of memory")])
 def test_a_control_plane_needs_more_than_a_worker(changes, why):
-    assert why in problem(plane=True, **changes)
+    assert why in problem(control_plane=True, **changes)
     assert problem(**changes) == ""
 
 
@@ -100,7 +102,9 @@ def test_cgroup_v1_needs_kubelet_support_and_an_accept():
 
 
 def refusal(*, cluster=CLUSTER, **changes):
-    return machine_problem(parse_machine("h", answer(**changes)), (), cluster, RoleNeeds(parse("v1.36.3"), plane=False))
+    return machine_problem(
+        parse_machine("h", answer(**changes)), (), cluster, RoleNeeds(parse("v1.36.3"), control_plane=False)
+    )
 
 
 def test_rhel_8_gets_the_command_that_enables_cgroup_v2():
@@ -128,12 +132,12 @@ ZONE = "public (active)\n  target: default\n  services: dhcpv6-client ssh\n  por
         ("rules:", 'rules:\n\trule family="ipv4" source address="10.0.0.0/8" accept', "", ""),
     ],
 )
-def test_firewalld_has_to_let_the_cluster_in(old, new, worker, plane):
+def test_firewalld_has_to_let_the_cluster_in(old, new, worker, control_plane):
     zones, cluster = ZONE.replace(old, new), replace(CLUSTER, firewalld=True)
 
-    found = [problem(firewalld=zones, cluster=cluster, plane=role) for role in (False, True)]
+    found = [problem(firewalld=zones, cluster=cluster, control_plane=role) for role in (False, True)]
 
-    assert [", ".join(re.findall(r"\d+/tcp", text)) for text in found] == [worker, plane]
+    assert [", ".join(re.findall(r"\d+/tcp", text)) for text in found] == [worker, control_plane]
 
 
 def test_firewalld_hint_follows_the_control_planes_setting():

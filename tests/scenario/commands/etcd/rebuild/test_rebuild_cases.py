@@ -25,7 +25,7 @@ from orchestrator.commands.etcd.rebuild.steps import (
 )
 from orchestrator.commands.etcd.restore.command import clear
 from orchestrator.engine.actions import StepContext, Tools
-from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
 from orchestrator.maintenance.backup_store import encryption, records
 from orchestrator.maintenance.backup_store.records import Part, Record
@@ -285,7 +285,7 @@ class Work:
 
     def __post_init__(self):
         self.plan = self.desk.prepare().plan
-        self.events, self.previous = [], {}
+        self.events, self.history = [], {}
         clock = self.desk.app.clock
         self.actions = {
             "rebuild.bring": BringFiles(), "rebuild.place": PlaceFiles(),
@@ -300,12 +300,12 @@ class Work:
 
     def decide(self, action, node="cp-2"):
         doing, step = self.actions[action], self.step(action, node)
-        return doing.decide(doing.probe(self.desk.world, step), step, self.previous)
+        return doing.decide(doing.probe(self.desk.world, step), step, History(self.history))
 
     def apply(self, action, node="cp-2"):
         doing, step = self.actions[action], self.step(action, node)
         now = doing.probe(self.desk.world, step)
-        self.previous.setdefault(step.id, now)
+        self.history.setdefault(step.id, now)
         emit = lambda name, **fields: self.events.append((name, fields))  # noqa: E731
         run = StepContext("run-1", step, None, self.desk.app.clock, emit, lambda: None)
         doing.apply(self.desk.world, step, now, run)
@@ -401,7 +401,7 @@ def test_progress_of_each_machine_is_described(desk):
 def test_undo_removes_what_was_installed(desk):
     work = Work(desk)
     work.apply("rebuild.bring")
-    work.plan = planner.undo("run-1", work.plan, work.previous)
+    work.plan = planner.undo("run-1", work.plan, work.history)
 
     assert isinstance(work.apply("rebuild.undo"), Done)
     assert desk.world.machines["cp-2"].ran[-1][3:] == ("no",)
@@ -424,7 +424,7 @@ PLANES = {"cp_1": (3, "True"), "cp_2": (3, "True"), "cp_3": (3, "True")}
 
 def waited(desk, *answers):
     work = Work(desk)
-    work.previous = {"0/cp-1/rebuild.bring": {}}
+    work.history = {"0/cp-1/rebuild.bring": {}}
     desk.world.kubelets = list(answers)
     return work
 

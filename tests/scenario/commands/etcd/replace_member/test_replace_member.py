@@ -192,7 +192,7 @@ def test_after_the_removal_only_resume_works(world, plan, effect):
         world.start(plan, life=At(effect))
 
     with pytest.raises(Refused):
-        planner.undo("run-1", plan, world.read().previous)
+        planner.undo("run-1", plan, world.read().history)
     world.resume()
     assert shortcomings(world) == []
 
@@ -202,7 +202,7 @@ def test_undo_detects_a_removal_that_the_journal_does_not_show(world, plan):
     with suppress(Crash):
         world.start(plan, life=At(("member", "remove")))
 
-    (first, *_) = world.preview(planner.undo("run-1", plan, world.read().previous))
+    (first, *_) = world.preview(planner.undo("run-1", plan, world.read().history))
     assert isinstance(first.decision, Blocked)
     assert "orchestrator resume run-1" in first.decision.remedy
     world.resume()

@@ -9,7 +9,7 @@ from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
 from orchestrator.commands.etcd.restore.encryption import require_decryption
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
-from orchestrator.engine.plan import Done, Needed
+from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiForbidden, Refused
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
@@ -172,11 +172,14 @@ def test_kubeadm_keeps_the_running_version_and_trial(desk, version, in_snapshot,
     text, action = store_configuration(desk, version, in_snapshot), KeepKubeadmVersion()
     (planned,) = version_steps(desk)
     cluster, previous = Restored(desk.site, text), {"earlier": {}}
-    before = action.decide(action.probe(cluster, planned), planned, previous)
+    before = action.decide(action.probe(cluster, planned), planned, History(previous))
 
     action.apply(cluster, planned, {}, SimpleNamespace(guard=lambda: None))
 
-    assert (type(before), type(action.decide(action.probe(cluster, planned), planned, previous))) == (Needed, Done)
+    assert (type(before), type(action.decide(action.probe(cluster, planned), planned, History(previous)))) == (
+        Needed,
+        Done,
+    )
     assert (desk.site.kubernetes, desk.site.emulated("kube-apiserver")) == ("1.36.3", emulated)
 
 

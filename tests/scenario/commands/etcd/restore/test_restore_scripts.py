@@ -17,7 +17,7 @@ from orchestrator.commands.etcd.restore.steps import (
     SwapData,
 )
 from orchestrator.engine.actions import StepContext
-from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.errors import CommandFailed, FactUnreadable, HostError
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from tests.fakes.controlplanehost import DATA, MAX_CALLS, ControlPlaneHost
@@ -63,7 +63,7 @@ class Restored:
         return ACTIONS[step.action].probe(self.host.writer, step)
 
     def decide(self, step):
-        return ACTIONS[step.action].decide(self.probe(step), step, {"begun": {}})
+        return ACTIONS[step.action].decide(self.probe(step), step, History({"begun": {}}))
 
     def apply(self, step, *, killed_at=0):
         """Apply a step as the runner does, and return whether it finished.
@@ -71,7 +71,7 @@ class Restored:
         With `killed_at`, the script is killed at its call of that number, if it makes that many.
         """
         action, now = ACTIONS[step.action], self.probe(step)
-        decision = action.decide(now, step, {"begun": {}})
+        decision = action.decide(now, step, History({"begun": {}}))
         assert not isinstance(decision, Blocked), decision
         if isinstance(decision, Needed):
             if killed_at:

@@ -11,7 +11,7 @@ from orchestrator.commands.etcd.restore import verify
 from orchestrator.commands.etcd.restore.steps import CompareStates, UpdateKubeadmDataDir, comparison_path
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import Done, Needed
+from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiForbidden, ApiUnreachable, HostUnreachable
 from orchestrator.kube.model import LeaseRenewal, Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.backup_store import records
@@ -113,11 +113,11 @@ def found(site):
 def test_the_old_state_is_compared_with_the_restored_one_once(site, trailer):
     states(site, trailer=trailer)
     action, step = CompareStates(), compare_of(trailer=trailer)
-    assert isinstance(action.decide(action.probe(site, step), step, {}), Needed)
+    assert isinstance(action.decide(action.probe(site, step), step, History()), Needed)
 
     apply(action, site, step)
 
-    assert isinstance(action.decide(action.probe(site, step), step, {}), Done)
+    assert isinstance(action.decide(action.probe(site, step), step, History()), Done)
     reported = found(site)
     assert [(g.fate, g.kind, g.names) for g in reported.groups] == [
         ("lost", "ConfigMap", ("a",)),
@@ -173,7 +173,7 @@ def datadir_of(path="/var/lib/new"):
 
 
 def decide(site, step):
-    return UpdateKubeadmDataDir().decide(UpdateKubeadmDataDir().probe(site, step), step, {})
+    return UpdateKubeadmDataDir().decide(UpdateKubeadmDataDir().probe(site, step), step, History())
 
 
 def test_data_dir_in_kubeadm_config_is_updated_once(site):
