@@ -6,10 +6,10 @@ Names are shown in CamelCase, like Kubernetes' reasons. Case and dashes are igno
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable
 
 from orchestrator.errors import BadUsage
+from orchestrator.spelling import did_you_mean
 
 FLAG = "--accept"
 
@@ -63,6 +63,5 @@ def _key(name: str) -> str:
 
 
 def _unknown(value: str, choices: list[str]) -> BadUsage:
-    close = difflib.get_close_matches(value, choices, n=1)
-    remedy = f"did you mean {close[0]}?" if close else f"use one of: {', '.join(choices)}"
+    remedy = did_you_mean(value, choices, otherwise=f"use one of: {', '.join(choices)}")
     return BadUsage(f'invalid {FLAG} "{value}": this command has no such check', remedy=remedy)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import difflib
 import os
 import platform
 import re
@@ -20,6 +19,7 @@ from orchestrator.engine.journal import Contents, Journal
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Locked
 from orchestrator.paths import user_directory
+from orchestrator.spelling import did_you_mean
 from orchestrator.text import names
 
 # Keys of a run's metadata.
@@ -214,8 +214,7 @@ def resolve(name: str) -> str:
         return matches[0]
     if matches:
         raise BadUsage(f'"{name}" matches {len(matches)} runs', remedy=f"use one of: {names(matches, 5)}")
-    similar = difflib.get_close_matches(name, ids, n=1)
-    hint = f"did you mean {similar[0]}?" if similar else f"to list the runs: {suggest.orchestrator('runs')}"
+    hint = did_you_mean(name, ids, otherwise=f"to list the runs: {suggest.orchestrator('runs')}")
     raise BadUsage(f'run "{name}" not found', remedy=hint)
 
 

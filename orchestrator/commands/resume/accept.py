@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import time
 from collections.abc import Sequence
 
@@ -12,6 +11,7 @@ from orchestrator.engine.journal import Contents
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.health.excuses import ACCEPTED, UNHEALTHY, AcceptedSubjects, accepted_in, subject_of
 from orchestrator.maintenance.verification.notes import RunBaseline, baseline_of
+from orchestrator.spelling import did_you_mean
 
 
 def accept_unhealthy(run: str, values: Sequence[str]) -> None:
@@ -44,6 +44,5 @@ def _require_known(subject: str, run: Contents, baseline: RunBaseline) -> None:
     errors = (record for record in journal.records(runs.directory(run.run)) if record["kind"] == "failed")
     was_suggested = any(f"{UNHEALTHY}={subject}" in error["remedy"].split() for error in errors)
     if subject not in names and not was_suggested:
-        close = difflib.get_close_matches(subject, names, n=1)
-        remedy = f"did you mean {close[0]}?" if close else "use a node's name, or a workload's NAMESPACE/NAME"
+        remedy = did_you_mean(subject, names, otherwise="use a node's name, or a workload's NAMESPACE/NAME")
         raise BadUsage(f'run {run.run} knows no node or workload "{subject}"', remedy=remedy)

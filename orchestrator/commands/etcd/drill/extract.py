@@ -20,6 +20,7 @@ from orchestrator.maintenance.backups.repository import Repository, VerifiedSnap
 from orchestrator.maintenance.snapshot_format.contents import ROOT, Key, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 from orchestrator.shell import script
+from orchestrator.spelling import did_you_mean
 from orchestrator.text import names
 
 NAMESPACES = f"{ROOT}namespaces/".encode()
@@ -80,8 +81,7 @@ def _clean_namespace(found: Extracted) -> Extracted:
 def _check_namespace(copy: VerifiedSnapshot, namespace: str) -> None:
     known = {parse_key(entry.key).name for entry in entries(copy.path, trailer=copy.trailer, prefix=NAMESPACES)}
     if namespace not in known:
-        close = difflib.get_close_matches(namespace, known, n=1)
-        hint = f"did you mean {close[0]}?" if close else f"its namespaces are {names(sorted(known), 20)}"
+        hint = did_you_mean(namespace, known, otherwise=f"its namespaces are {names(sorted(known), 20)}")
         raise BadUsage(f"{copy.where} has no namespace {namespace!r}", remedy=hint)
 
 

@@ -9,7 +9,7 @@ import pyrage
 import pytest
 from msgspec import structs
 
-from orchestrator.engine.plan import Done, Needed
+from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import BackupError, CommandFailed, FactUnreadable, HostUnreachable, SnapshotInvalid, StoreError
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backup_store import catalogue
@@ -295,7 +295,7 @@ def test_undo_discards_the_saved_problem(world, recipients):
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
     plan = world.backup(recipients=recipients)
 
-    given_up = Stage(world, "etcd.unstage", "cp-1", plan=undo("run-1", plan, {"0/cp-1/etcd.snapshot": {}}))
+    given_up = Stage(world, "etcd.unstage", "cp-1", plan=undo("run-1", plan, History({"0/cp-1/etcd.snapshot": {}})))
 
     given_up.apply()
     assert list((world.site.kept / "staging").iterdir()) == []

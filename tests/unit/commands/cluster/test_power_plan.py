@@ -11,7 +11,7 @@ from orchestrator.commands.cluster.api_steps import DeletePods
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import Halt, WriteRecord
 from orchestrator.commands.cluster.order import RunningCluster
-from orchestrator.engine.plan import Blocked, Plan
+from orchestrator.engine.plan import Blocked, History, Plan
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.backups import plan as backups
@@ -86,7 +86,7 @@ def test_a_stop_without_the_api_has_only_steps_on_hosts():
 def test_undo_starts_the_cluster_from_the_record_in_the_journal():
     stop = Plan.from_json(plan.stop(request()).to_json())
 
-    release = plan.undo("run-1", stop, {next(stop.steps_of(WriteRecord.Params)).id: {}})
+    release = plan.undo("run-1", stop, History({next(stop.steps_of(WriteRecord.Params)).id: {}}))
 
     assert (release.kind, release.of_run) == ("release", "run-1")
     assert waves(release) == [
@@ -104,7 +104,7 @@ def test_undo_starts_the_cluster_from_the_record_in_the_journal():
         "cluster/applications",
         "cp/forget etcd/forget",
     ]
-    assert plan.undo("run-1", stop, {}).waves == ()
+    assert plan.undo("run-1", stop, History()).waves == ()
 
 
 def test_a_start_without_a_record_has_no_stages_and_one_with_expired_certificates_waits_for_nothing():

@@ -5,7 +5,7 @@ import json
 import msgspec
 import pytest
 
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.plan import History, Plan
 from orchestrator.maintenance.backups.plan import KIND, BackupRequest, backup, undo
 from tests.fakes.steps import KINDS
 
@@ -125,20 +125,20 @@ def test_undo_cleans_up_locally_and_on_the_host():
     plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",)))
     begun = {next(iter(plan.steps())).id: {}}
 
-    released = undo("run-1", plan, begun)
+    released = undo("run-1", plan, History(begun))
 
     assert [(s.node, s.action, s.params.plan) for s in released.steps()] == [
         ("cp-2", "etcd.unstage", "backup-1"),
         ("cp-2", "host.tidy", "backup-1"),
     ]
     assert released.of_run == "run-1"
-    assert undo("run-1", plan, {}).waves == ()
+    assert undo("run-1", plan, History()).waves == ()
 
 
 def test_undo_uses_the_same_lock_as_the_run():
     plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",), lock="cp-1"))
 
-    released = undo("run-1", plan, {next(iter(plan.steps())).id: {}})
+    released = undo("run-1", plan, History({next(iter(plan.steps())).id: {}}))
 
     assert [(s.params.without_api, s.params.lock) for s in released.steps()] == [(True, "cp-1")] * 2
 
