@@ -15,11 +15,14 @@ if TYPE_CHECKING:
 
     from lab.bench.upgrades import Upgraded
 
+TOTAL = "total time"
+OUT = "worker out of service"
+DOWNTIME = "API downtime, total"
 #: Targets as fractions of the manual procedure: (shape, workers at a time) -> metric -> maximum.
-WHOLE, OUT = "whole time", "worker out of service"
 TARGETS: Mapping[tuple[str, int], Mapping[str, float]] = {
-    ("1+2", 1): {WHOLE: 1.0, OUT: 0.6},
-    ("1+6", 2): {WHOLE: 0.6},
+    ("1+2", 1): {TOTAL: 0.7, OUT: 0.6, DOWNTIME: 0.3},
+    ("3+1", 1): {TOTAL: 0.7},
+    ("1+6", 2): {TOTAL: 0.6},
 }
 
 
@@ -53,7 +56,7 @@ def compared(runs: Sequence[Upgraded]) -> str:
     there = {run.shape for run in runs if run.tool == "orchestrator"}
     for theirs in (run for run in runs if run.tool == "textbook" and run.shape not in there):
         body += _rows(theirs, None)
-    return table(("nodes", "what", "textbook", "orchestrator", "ratio", "to reach"), body)
+    return table(("nodes", "what", "manual", "orchestrator", "ratio", "goal"), body)
 
 
 def _of(runs: Sequence[Upgraded], tool: str, shape: str) -> Upgraded | None:
@@ -66,7 +69,7 @@ def _rows(theirs: Upgraded | None, ours: Upgraded | None) -> list[list[str]]:
         raise LabError("there is no run", remedy="python -m lab bench upgrade")
     at_once = one.at_once
     nodes = one.shape if at_once == 1 else f"{one.shape}, {at_once} workers at a time"
-    rows = [_seconds(nodes, f"{WHOLE}, s", theirs, ours, lambda run: run.took_s, _target(one, WHOLE))]
+    rows = [_seconds(nodes, f"{TOTAL}, s", theirs, ours, lambda run: run.took_s, _target(one, TOTAL))]
     count = len(one.nodes("control-plane"))
     for place in range(count):
         what = f"control plane {place + 1}, s" if count > 1 else "control plane, s"
@@ -74,6 +77,8 @@ def _rows(theirs: Upgraded | None, ours: Upgraded | None) -> list[list[str]]:
     if one.out_s:
         limit = _target(one, OUT)
         rows.append(_seconds(nodes, f"{OUT}, s, median", theirs, ours, lambda run: median(run.out_s.values()), limit))
+    limit = _target(one, DOWNTIME)
+    rows.append(_seconds(nodes, f"{DOWNTIME}, s", theirs, ours, lambda run: sum(run.api_outages_s), limit))
     for what, cell in _CELLS.items():
         rows.append([nodes, what, cell(theirs) if theirs else "", cell(ours) if ours else "", "", ""])
     return rows
@@ -82,10 +87,10 @@ def _rows(theirs: Upgraded | None, ours: Upgraded | None) -> list[list[str]]:
 _CELLS: Mapping[str, Callable[[Upgraded], str]] = {
     "each worker out of service, s": lambda run: ", ".join(f"{s:.1f}" for s in run.out_s.values()),
     "failed requests to the application": lambda run: f"{run.failed} of {run.asked}",
-    "longest time without a right answer, s": lambda run: f"{run.gap_s:.1f}",
-    "times with fewer pods than a budget wants": lambda run: str(run.short),
-    "API downtime, longest, s": lambda run: f"{run.api_s:.1f}",
-    "fewest members of etcd": lambda run: str(run.members),
+    "longest time without a successful response, s": lambda run: f"{run.gap_s:.1f}",
+    "PDB violations": lambda run: str(run.short),
+    "API downtime, longest, s": lambda run: f"{max(run.api_outages_s, default=0):.1f}",
+    "fewest etcd members available": lambda run: str(run.members),
 }
 
 
@@ -106,7 +111,7 @@ def _seconds(
     limit: float | None,
 ) -> list[str]:
     cells = [f"{of(run):.1f}" if run else "" for run in (theirs, ours)]
-    if not (theirs and ours):
+    if not (theirs and ours and of(theirs)):
         return [nodes, what, *cells, "", f"<= {limit:g}" if limit else ""]
     ratio = of(ours) / of(theirs)
     verdict = "" if limit is None else f"<= {limit:g}: {'reached' if ratio <= limit else '**missed**'}"

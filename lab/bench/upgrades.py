@@ -55,7 +55,7 @@ class Upgraded:
         failed: Those of them that were not answered right.
         gap_s: The longest time without a right answer.
         short: How often a PDB had too few ready pods.
-        api_s: The longest time in which the API did not answer.
+        api_outages_s: The length of each period in which the API did not respond.
         members: The fewest members of etcd that were alive at once.
     """
 
@@ -69,7 +69,7 @@ class Upgraded:
     failed: int
     gap_s: float
     short: int
-    api_s: float
+    api_outages_s: list[float]
     members: int
 
     @property
@@ -160,7 +160,7 @@ def measure(
             tool, str(shape), at_once, took_s, steps,
             {node.name: seen.out_of_service_s(node.name) for node in access.workers()},
             answers.asked, len(answers.failures), answers.longest_gap_s, len(seen.shortages),
-            answered.longest_outage_s, etcd.stop().lowest,
+            [took_s for _, took_s in answered.outages], etcd.stop().lowest,
         )  # fmt: skip
 
 
@@ -261,6 +261,8 @@ def heard(line: str) -> list[Step]:
     if not line.startswith("{"):
         return []
     event = json.loads(line)
+    if event["event"] in {"step.waiting", "gate.waiting"}:
+        progress.say(f"{event.get('node')}: waiting: {event.get('why', '')[:200]}")
     if event["event"] not in {"step.finished", "step.skipped"}:
         return []
     step = Step(
