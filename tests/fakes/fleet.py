@@ -16,7 +16,6 @@ from orchestrator.commands.play.rollout.command import RolloutRequest, roll_out
 from orchestrator.commands.play.rollout.health import build_sample
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.commands.play.rollout.ports import RolloutPorts
-from orchestrator.engine.plan import History
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.holds.model import Hold, HoldState, with_hold
@@ -103,7 +102,7 @@ class FakeFleet(defaultdict):
         self[name].records.update(partial(with_hold, Hold(subject or self.key, state, "bob", self.clock.wall())))
 
     def undo(self, name):
-        self.decide(name, HoldState.UNDONE, History(self[name].run))
+        self.decide(name, HoldState.UNDONE, self[name].run)
 
     def _executor(self, operator, rollout, *_):
         self.key = rollout.key

@@ -5,7 +5,6 @@ import pytest
 from orchestrator.commands.play.rollout.model import RunState
 from orchestrator.commands.play.rollout.sharing import record_in
 from orchestrator.commands.status import decisions
-from orchestrator.engine.plan import History
 from orchestrator.errors import ApiForbidden, ApiUnreachable
 from orchestrator.maintenance.fleet.marks import marks_in
 from orchestrator.maintenance.holds.model import CLUSTER, HoldState
@@ -49,11 +48,11 @@ def test_run_of_another_machine_is_only_repeated_on_request(fleet, state, code):
 @pytest.mark.parametrize(("where", "subject"), [("staging", None), ("prod", None), ("prod", CLUSTER)])
 def test_timer_respects_a_hold(fleet, where, subject):
     fleet.call(stage("staging", soak="1h"), stage("prod"))
-    fleet.decide(where, HoldState.HELD, History(subject))
+    fleet.decide(where, HoldState.HELD, subject)
     fleet.clock.sleep(HOUR_S)
 
     assert (fleet.call(), fleet.started, "held by bob" in fleet.said) == (4, ["staging"], True)
-    fleet.decide("prod", HoldState.CONTINUED, History(subject))
+    fleet.decide("prod", HoldState.CONTINUED, subject)
     assert fleet.call() == 0
 
 
