@@ -104,7 +104,7 @@ class FakeFleet(defaultdict):
     def undo(self, name):
         self.decide(name, HoldState.UNDONE, self[name].run)
 
-    def _executor(self, operator, rollout, *_):
+    def _executor(self, operator, rollout, *_, quiet):
         self.key = rollout.key
         return _Executor(self, self.journals[operator, rollout.key])
 

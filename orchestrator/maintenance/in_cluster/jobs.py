@@ -12,6 +12,7 @@ from urllib.parse import quote
 from orchestrator.cluster.connection import Connection
 from orchestrator.errors import ApiError, BadUsage, Interrupted
 from orchestrator.kube.objects import ApiObjects
+from orchestrator.maintenance.in_cluster.hints import for_operator
 from orchestrator.maintenance.in_cluster.pod import CONTAINER
 
 #: The exit codes of a run that was told to stop or was killed, by SIGKILL or SIGTERM. It resumes in a new pod.
@@ -25,6 +26,8 @@ _BACKOFF_LIMIT = 6
 _EXIT_CODE = re.compile(r"failed with exit code (\d+)")
 #: How a line begins that says why a pod does not start.
 POD_NOTE = "waiting for the pod: "
+#: On a Job: the flags that lead the operator's commands to its cluster.
+CONNECTION_ANNOTATION = "kube-orchestrator.io/connection"
 POLL_S = 2.0
 #: How long the API may be down before the watching stops. The Job continues anyway.
 OUTAGE_S = 900.0
@@ -131,6 +134,7 @@ class _PodLogs:
         selector = f"batch.kubernetes.io/controller-uid={job['metadata']['uid']}"
         pods = self._jobs.objects.listed(f"{self._jobs.core}/pods", selector)
         self.is_outage = False
+        connection = (job["metadata"].get("annotations") or {}).get(CONNECTION_ANNOTATION, "")
         if not pods:
             self._note(self._jobs.objects.warning(self._jobs.namespace, job["metadata"]["uid"]))
         for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"]):
@@ -138,21 +142,21 @@ class _PodLogs:
                 self._note(_why_pending(pod))
                 continue
             with suppress(ApiError):  # its node is down
-                self._show_lines(pod["metadata"]["name"])
+                self._show_lines(pod["metadata"]["name"], connection)
 
     def _note(self, why: str) -> None:
         if why and why != self._last_note:
             self._show(f"{POD_NOTE}{why}")
             self._last_note = why
 
-    def _show_lines(self, pod: str) -> None:
+    def _show_lines(self, pod: str, connection: str) -> None:
         # Source: the kubelet writes timestamps with all nine digits, so they sort as text. `sinceTime` has seconds.
         last = self._shown_until.get(pod, "")
         query = {"container": CONTAINER, "timestamps": "true", **({"sinceTime": last} if last else {})}
         for line in self._jobs.objects.text(f"{self._jobs.core}/pods/{pod}/log", query).splitlines():
             at, _, text = line.partition(" ")
             if at[:1].isdigit() and at > last:
-                self._show(text)
+                self._show(for_operator(text, connection) if connection else text)
                 self._shown_until[pod] = at
 
 

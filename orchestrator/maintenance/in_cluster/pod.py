@@ -13,6 +13,8 @@ USER = 10001
 #: Where the ConfigMap and the Secret are mounted.
 FILES = "/etc/orchestrator"
 SSH_DIRECTORY = "/home/orchestrator/.ssh"
+#: The key `kubeconfig` of that Secret, for the Jobs of a rollout.
+KUBECONFIG = f"{SSH_DIRECTORY}/kubeconfig"
 SETTINGS_FILE = "settings"
 _STATE = "/var/lib"
 #: On the PVC, because a run that resumes in a new pod needs its downloads again.

@@ -17,6 +17,7 @@ from orchestrator.cli.fleet import load_fleet
 from orchestrator.cli.metrics_file import check_output_file
 from orchestrator.cli.options import Common, DryRunChoice, LogFormat
 from orchestrator.cli.output import say, show, warn
+from orchestrator.cli.repeated_refusal import forget_refusal
 from orchestrator.cluster.connection import default_owner
 from orchestrator.commands.play.risks import describe_risks
 from orchestrator.commands.play.rollout import intake, notifications, output, prepare
@@ -75,6 +76,8 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
     if line := command_line.process.line:
         line.notifies_itself = True
     with locked_record(rollout.key) as file:
+        if line and forget_refusal(line):
+            file.record.refusal = "input"  # so that the hook also hears of the repair
         call = _RolloutCall(rollout, fleet, file, request, common, ports)
         try:
             call.plan_new_clusters(risks)
@@ -145,7 +148,7 @@ class _RolloutCall:
 
     @cached_property
     def executor(self) -> RunExecutor:
-        return self.ports.make_executor(self.rollout, self.fleet, self.common)
+        return self.ports.make_executor(self.rollout, self.fleet, self.common, quiet=self.request.quiet)
 
     @cached_property
     def shared(self) -> SharedRecords:
@@ -256,7 +259,7 @@ class _RolloutCall:
             sample_health=self.ports.sample_health, clock=self.ports.clock, stop=stop, retried=retried,
             log=self._logger(quiet=self.request.quiet), home=own_home(self.rollout), owner=self._owner,
         ).advance()  # fmt: skip
-        result, records = output.verdict(standing, stopped=stop.soft), self.file.record
+        result, records = output.verdict(self.rollout, standing, stopped=stop.soft), self.file.record
         rows = output.rows_of(self.rollout, standing, records.clusters)
         for row in rows:
             record = records.clusters[row.name]
@@ -276,8 +279,8 @@ class _RolloutCall:
             notifications.tell_refusal(
                 self.rollout, self.file.record, output.RolloutVerdict("refused", err.exit_code, str(err))
             )
-            with suppress(Refused):  # it must not hide `err`
-                self.file.save()
+            with suppress(OrchestratorError):  # it must not hide `err`
+                self.shared.exchange(self.shared.seen.keys() & self.file.record.shared.keys())
 
     def _write_metrics(self, state: str) -> None:
         if path := self.request.metrics_file:

@@ -26,15 +26,24 @@ def tell_state(
     first = records.clusters[rows[0].name]
     stored = [(name, records.clusters[name].state, records.clusters[name].attempt) for name in rollout.clusters]
     state = digest_of(result.state, stored, sorted(held))
-    if (first.told != state or records.refusal) and _notify(rollout, records.run, result, rows):
-        first.told, records.refusal = state, ""
+    was_refused = records.refusal or any(records.clusters[name].told_refusal for name in rollout.clusters)
+    if (first.told != state or was_refused) and _notify(rollout, records.run, result, rows):
+        first.told = state
+        _remember_refusal(records, "")
 
 
 def tell_refusal(rollout: FleetRollout, records: RolloutRecord, result: RolloutVerdict) -> None:
     """Run the hook for a call that could not do its work, unless the call before had the same error."""
     refusal = digest_of(result.message.partition("\n")[0])
-    if records.refusal != refusal and _notify(rollout, "", result, ()):
-        records.refusal = refusal
+    known = {records.refusal} if records.refusal else {record.told_refusal for record in records.clusters.values()}
+    if refusal not in known and _notify(rollout, "", result, ()):
+        _remember_refusal(records, refusal)
+
+
+def _remember_refusal(records: RolloutRecord, refusal: str) -> None:
+    records.refusal = refusal
+    for record in records.clusters.values():  # any of them may be the only one that a fresh machine can read
+        record.told_refusal = refusal
 
 
 def _notify(rollout: FleetRollout, run: str, result: RolloutVerdict, rows: Sequence[RolloutRow]) -> bool:

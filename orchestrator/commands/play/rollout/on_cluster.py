@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -24,8 +25,8 @@ from orchestrator.engine import window
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiForbidden, BadUsage, Interrupted, Refused
 from orchestrator.maintenance.fleet.model import JobSettings
-from orchestrator.maintenance.in_cluster.jobs import JobResult, Jobs, job_result, job_spec
-from orchestrator.maintenance.in_cluster.pod import FILES, SSH_DIRECTORY, PlaybookPod, PodSettings, claim_spec, pod_spec
+from orchestrator.maintenance.in_cluster.jobs import CONNECTION_ANNOTATION, JobResult, Jobs, job_result, job_spec
+from orchestrator.maintenance.in_cluster.pod import FILES, KUBECONFIG, PlaybookPod, PodSettings, claim_spec, pod_spec
 from orchestrator.yaml_file import read_text
 
 ROLLOUT_LABEL = "kube-orchestrator.io/rollout"
@@ -37,7 +38,7 @@ _DRY_RUN_S = 1800
 class JobExecutor:
     """See `RunExecutor`. A cluster's PVC outlives its Jobs, so that a new Job resumes the run of an earlier one."""
 
-    def __init__(self, rollout: FleetRollout, management: Connection, settings: JobSettings) -> None:
+    def __init__(self, rollout: FleetRollout, management: Connection, settings: JobSettings, *, quiet: bool) -> None:
         if not settings.image:
             remedy = f"add `image:` below `jobs:` in the fleet file; see {suggest.orchestrator('help fleet-jobs')}"
             raise BadUsage("--on needs the image for the Jobs", remedy=remedy)
@@ -49,6 +50,7 @@ class JobExecutor:
                 )
         self._rollout = rollout
         self._settings = settings
+        self._quiet = quiet
         self._jobs = Jobs(management, settings.namespace)
         self._identity = identity_of(management)
         self._id = rollout.key.rpartition("-")[2]
@@ -66,8 +68,9 @@ class JobExecutor:
         if left := self._jobs.read(name):
             self._jobs.remove(left)
         local = LocalSettings.read(cluster.entry.config)
-        for warning in local.warnings():
-            self._warn_once(warning)
+        if not self._quiet:
+            for warning in local.warnings():
+                self._warn_once(warning)
         self._create(name, cluster, identity, local, dry_run=True)
         result = self._jobs.follow(name, show, lambda: stop.soft)
         if job := self._jobs.read(name):
@@ -132,7 +135,8 @@ class JobExecutor:
         spec = job_spec(self._pod(name, cluster, identity, settings, "--dry-run" if dry_run else "--yes"))
         if dry_run:
             spec["activeDeadlineSeconds"] = _DRY_RUN_S
-        objects.created(self._jobs.path, {"metadata": metadata, "spec": spec})
+        annotations = {CONNECTION_ANNOTATION: _connection_flags(cluster)}
+        objects.created(self._jobs.path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec})
 
     def _store_settings(self, metadata: Mapping[str, Any], local: LocalSettings) -> PodSettings:
         """Put the settings into a Secret. Without permission for that, return those that need no Secret."""
@@ -144,7 +148,7 @@ class JobExecutor:
             self._remove("secrets", metadata["name"])
             self._jobs.objects.created(f"{self._jobs.core}/secrets", {"metadata": metadata, "stringData": data})
         except ApiForbidden:
-            if local.confidential:
+            if local.confidential:  # even with --quiet: the run goes ahead without the user's hooks
                 self._warn_once(
                     f"Jobs do not get {', '.join(local.confidential)}: you cannot get, create and delete Secrets in "
                     f"namespace {self._settings.namespace}; see {suggest.orchestrator('help fleet-jobs')}"
@@ -156,7 +160,7 @@ class JobExecutor:
         self, name: str, cluster: RolloutCluster, identity: str, settings: PodSettings, mode: str
     ) -> dict[str, Any]:
         claim = _claim_of(cluster)
-        flags = [f"--kubeconfig={SSH_DIRECTORY}/kubeconfig", *cluster.play_flags, mode]
+        flags = [f"--kubeconfig={KUBECONFIG}", *cluster.play_flags, mode]
         if cluster.window:
             flags.append(f"--window={window.parse(cluster.window)}")
         environment = {
@@ -175,6 +179,12 @@ class JobExecutor:
             settings=settings,
         )
         return {"automountServiceAccountToken": False, "enableServiceLinks": False, **pod_spec(pod)}
+
+
+def _connection_flags(cluster: RolloutCluster) -> str:
+    entry = cluster.entry
+    kubeconfig = ["--kubeconfig", str(entry.kubeconfig.absolute())] if entry.kubeconfig else []
+    return shlex.join([*kubeconfig, "--context", entry.context])
 
 
 def _claim_of(cluster: RolloutCluster) -> str:

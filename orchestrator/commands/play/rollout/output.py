@@ -114,11 +114,11 @@ def table(rows: list[RolloutRow], records: Mapping[str, ClusterRecord], *, wide:
     return "\n".join(lines)
 
 
-def verdict(standing: Standing, *, stopped: bool) -> RolloutVerdict:
+def verdict(rollout: FleetRollout, standing: Standing, *, stopped: bool) -> RolloutVerdict:
     """Say why the rollout is not finished, and what continues it."""
     if standing.finished:
         return RolloutVerdict("finished", 0, "The rollout is finished.")
-    return _held(standing) or _unproven(standing) or _failed(standing, stopped=stopped) or _waiting(standing)
+    return _held(standing) or _unproven(standing) or _failed(standing, stopped=stopped) or _waiting(rollout, standing)
 
 
 def _held(standing: Standing) -> RolloutVerdict | None:
@@ -155,7 +155,7 @@ def _failed(standing: Standing, *, stopped: bool) -> RolloutVerdict | None:
         message = "stopped on request" + (f"; still running: {names(jobs)}" if jobs else "")
         hint = f"the next call continues it; to prevent that: {suggest.orchestrator('hold rollout').plain()}"
         return RolloutVerdict("stopped", Interrupted.exit_code, message, hint)
-    if refused := [*standing.blocked] or standing.failed:
+    if refused := [*standing.blocked] or [name for name in standing.failed if name not in standing.held]:
         message = f"the run of {names(refused)} was refused{'' if standing.blocked else ' or killed'}"
         return RolloutVerdict("failed", Refused.exit_code, message, f"fix the cause, then {_AGAIN}")
     if standing.unhealthy:
@@ -164,10 +164,14 @@ def _failed(standing: Standing, *, stopped: bool) -> RolloutVerdict | None:
     return None
 
 
-def _waiting(standing: Standing) -> RolloutVerdict:
+def _waiting(rollout: FleetRollout, standing: Standing) -> RolloutVerdict:
     if stage := standing.to_approve:
         hint = f"to approve it, {_AGAIN} with --approve {shlex.quote(stage)}"
         return RolloutVerdict("approval", Paused.exit_code, f"stage {stage} needs approval", hint)
+    if held := sorted(standing.held):
+        commands = (suggest.orchestrator("continue", *rollout.clusters[name].entry.flags).plain() for name in held)
+        hint = "\n".join(f"to lift the hold: {command}" for command in commands)
+        return RolloutVerdict("waiting", Paused.exit_code, f"maintenance of {names(held)} is on hold", hint)
     return RolloutVerdict("waiting", Paused.exit_code, "the rest has to wait", f"{_AGAIN} later, or from a timer")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from orchestrator.cli.options import Common
 from orchestrator.cluster.connection import Connection, ConnectionSettings
@@ -26,11 +27,18 @@ def passed_on(common: Common) -> list[str]:
     return [*(["--ssh"] if common.ssh else []), *([f"--owner={common.owner}"] if common.owner else [])]
 
 
-def _executor(rollout: FleetRollout, fleet: Fleet, common: Common) -> RunExecutor:
+class MakeExecutor(Protocol):
+    """Chooses where the runs of a rollout are carried out."""
+
+    def __call__(self, rollout: FleetRollout, fleet: Fleet, common: Common, *, quiet: bool) -> RunExecutor:
+        """Return the executor."""
+
+
+def _executor(rollout: FleetRollout, fleet: Fleet, common: Common, *, quiet: bool) -> RunExecutor:
     if not rollout.on:
         return LocalExecutor(rollout, [*passed_on(common), *(["--verbose"] if common.verbose else [])])
     settings = ConnectionSettings(str(common.kubeconfig) if common.kubeconfig else None, rollout.on)
-    return JobExecutor(rollout, Connection(settings, NullSink()), fleet.jobs)
+    return JobExecutor(rollout, Connection(settings, NullSink()), fleet.jobs, quiet=quiet)
 
 
 @contextmanager
@@ -43,7 +51,7 @@ def _open_cluster(cluster: FleetCluster) -> Iterator[tuple[str, RecordStore]]:
 class RolloutPorts:
     """The defaults are the real ones."""
 
-    make_executor: Callable[[FleetRollout, Fleet, Common], RunExecutor] = _executor
+    make_executor: MakeExecutor = _executor
     sample_health: Callable[[RolloutCluster], health.HealthSample] = health.sample_health
     open_cluster: OpenCluster = _open_cluster
     clock: Clock = field(default_factory=SystemClock)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator.accepting import accept_flag, accepted_subjects
@@ -16,6 +16,7 @@ from orchestrator.kube.versions import Version
 #: The clusters that have finished.
 Evidence = Sequence[tuple[RolloutCluster, ClusterRecord]]
 OUTDATED = "its steps or variables have changed since its run"
+_MINOR_VERSION = re.compile(r"v?\d+\.\d+")
 
 
 def variable_digests(cluster: RolloutCluster, key: str) -> dict[str, str]:
@@ -64,7 +65,7 @@ def proven_version(cluster: RolloutCluster, current: str, evidence: Evidence) ->
     wanted, running = versions.parse(asked), versions.parse(current)
     if not cluster.upgrades or running is None:
         return None
-    if wanted and not re.fullmatch(r"v?\d+\.\d+", asked):
+    if wanted and not _MINOR_VERSION.fullmatch(asked):
         return wanted if wanted in proven else None
     minors = [wanted.minor] if wanted else [running.minor + 1, running.minor]
     found = next((version for minor in minors for version in proven if version.minor == minor), None)
@@ -79,6 +80,17 @@ def unproven_version(cluster: RolloutCluster, record: ClusterRecord, current: st
         return ""
     wanted = requested_version(cluster) or f"the version after {current}"
     return f"no earlier stage runs {wanted}; if that is intended: {accept_flag(UNPROVEN_VERSION)}"
+
+
+def patch_chooser(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping[str, ClusterRecord]) -> str:
+    """Return the peer whose unfinished run decides which patch release the cluster gets; "" if it need not wait."""
+    is_exact = bool(record.target) and not _MINOR_VERSION.fullmatch(record.target)
+    if not cluster.upgrades or is_exact or record.started:
+        return ""
+    for name, peer in peers.items():
+        if peer.started and not peer.finished and peer.target.removeprefix("v") == record.target.removeprefix("v"):
+            return name
+    return ""
 
 
 def for_run(cluster: RolloutCluster, record: ClusterRecord) -> RolloutCluster:

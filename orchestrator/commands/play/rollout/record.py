@@ -68,6 +68,7 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     why: str = ""  # never the error of its run, which may quote a command with a secret
     rollout_state: str = "running"
     told: str = ""  # a digest of what the `on-end` hook has been told; only in the first cluster
+    told_refusal: str = ""  # `RolloutRecord.refusal`, for other machines
 
     @property
     def proof(self) -> str:

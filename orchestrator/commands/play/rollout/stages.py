@@ -239,6 +239,8 @@ class StageRunner:
             standing.waiting[name] = closed
         elif not record.begun and (why := self._prepare_start(stage, name)):
             standing.blocked[name] = why
+        elif chooser := proof.patch_chooser(cluster, record, {peer: self._record(peer) for peer in stage.clusters}):
+            standing.waiting[name] = f"waits for {chooser}, to get the same patch release"
         else:
             return not self._is_held_up(stage, name)  # the samples take a while
         return False

@@ -56,6 +56,14 @@ def test_timer_respects_a_hold(fleet, where, subject):
     assert fleet.call() == 0
 
 
+def test_stopped_run_in_a_held_cluster_waits_instead_of_failing(fleet):
+    fleet["staging"].outcomes = [RunState.STOPPED]
+    fleet.call(*STAGES)
+    fleet.decide("staging", HoldState.HELD, CLUSTER)
+
+    assert (fleet.call(), "continue --context=staging" in fleet.said) == (4, True)
+
+
 def test_abandoned_rollout_only_starts_over_under_a_new_name(fleet):
     fleet.call(*STAGES)
     fleet.decide("staging", HoldState.ABANDONED)
@@ -107,3 +115,15 @@ def test_hook_hears_of_each_change_once_and_of_success_only_at_the_end(fleet, tm
     ]  # fmt: skip
     metrics = (tmp_path / "ann/rollout.prom").read_text().splitlines()
     assert [line.rpartition(",")[2] for line in metrics if line.endswith("} 1")] == ['state="finished"} 1']
+
+
+def test_fresh_machines_report_the_same_refusal_once_and_then_the_recovery(fleet, tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRATOR_ON_END", f"echo $ORCHESTRATOR_ROLLOUT_STATE >> {tmp_path}/told")
+    fleet.call(*STAGES)
+    fleet["prod"].records.before = failing_with(ApiUnreachable)
+
+    assert [fleet.call(by="ci-1"), fleet.call(by="ci-2")] == [20, 20]
+    fleet["prod"].records.before = lambda: None
+    fleet.call(by="ci-3")
+
+    assert (tmp_path / "told").read_text().split() == ["waiting", "refused", "waiting"]

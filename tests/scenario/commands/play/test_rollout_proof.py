@@ -168,3 +168,25 @@ def test_rebuilt_cluster_is_only_planned_again_on_request(fleet):
     fleet["prod"].identity = "new"
 
     assert [later(fleet), fleet.call(retry=["prod"])] == [20, 0]
+
+
+@pytest.mark.parametrize("parallel", [1, 3])
+@pytest.mark.parametrize("to", ["1.35", ""])
+def test_first_stage_waits_for_the_cluster_that_chooses_the_patch(fleet, to, parallel):
+    upgrading(fleet, to)
+    for name in "abc":
+        fleet[name].outcomes = [RunState.PAUSED]
+
+    assert (fleet.call(stage(*"abc", parallel=parallel)), len(fleet.started)) == (4, 1)
+    assert (fleet.call(), set(fleet.started)) == (4, set("abc"))
+    fleet.newest_patch = 2
+    assert (fleet.call(), {fleet[name].version for name in "abc"}) == (0, {"v1.35.1"})
+
+
+@pytest.mark.parametrize(("first", "second"), [("1.35.1", "1.35.1"), ("1.35", "1.34")])
+def test_exact_or_different_versions_start_together(fleet, first, second):
+    upgrading(fleet, first)
+    fleet["b"].entry = {"vars": {"to": second}}
+    fleet["a"].outcomes, fleet["b"].outcomes = [RunState.PAUSED], [RunState.PAUSED]
+
+    assert (fleet.call(stage("a", "b", parallel=2)), set(fleet.started)) == (4, {"a", "b"})

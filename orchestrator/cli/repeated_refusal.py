@@ -1,0 +1,47 @@
+"""Remember why a rollout could not read its input, so that its timer does not report the same error on each call."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from orchestrator.cli.command_line import CommandLine
+from orchestrator.engine import runs
+from orchestrator.paths import replace_file
+
+#: Without a usable state directory, each refusal is reported.
+_UNUSABLE = (OSError, RuntimeError)
+
+
+def notify_unless_repeated(line: CommandLine, error: str, notify: Callable[[], bool]) -> None:
+    """Call `notify`, unless it has succeeded for the same rollout and error. Other commands report each refusal."""
+    if not (line.typed and line.typed.value_of("--fleet")):
+        notify()
+        return
+    digest = _digest(error).encode()
+    with suppress(*_UNUSABLE):
+        if _path(line).read_bytes() == digest:
+            return
+    if notify():
+        with suppress(*_UNUSABLE):
+            runs.rollouts().mkdir(mode=0o700, parents=True, exist_ok=True)
+            replace_file(_path(line), digest)
+
+
+def forget_refusal(line: CommandLine) -> bool:
+    """Forget the refusal of this command line, and return whether there was one."""
+    try:
+        _path(line).unlink()
+    except _UNUSABLE:
+        return False
+    return True
+
+
+def _path(line: CommandLine) -> Path:
+    return runs.rollouts() / f"{_digest(str(Path.cwd()), *line.words)}.refusal"
+
+
+def _digest(*texts: str) -> str:
+    return hashlib.sha256(ascii(texts).encode()).hexdigest()[:16]

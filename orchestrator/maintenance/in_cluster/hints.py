@@ -1,0 +1,19 @@
+"""Adapt the commands that a pod suggests to the machine that shows its log."""
+
+from __future__ import annotations
+
+import re
+
+from orchestrator.maintenance.in_cluster.pod import FILES, KUBECONFIG
+
+_CONNECTION = re.compile(rf"--kubeconfig {re.escape(KUBECONFIG)}(?: --context (?:'[^']*'|[^\s`]*[^\s`.,;)]))?")
+_ARGUMENTS = r"(?: (?:'[^']*'|[^\s`;,)]+))*"
+_RESUME = re.compile(rf"orchestrator resume{_ARGUMENTS}")
+_NEEDS_POD = re.compile(rf"orchestrator (?:undo |runs (?:show|follow) |play {re.escape(FILES)}/)")
+
+
+def for_operator(line: str, connection: str) -> str:
+    """Replace the pod's kubeconfig by the flags in `connection`, and mark the commands that need the pod's files."""
+    line = _CONNECTION.sub(lambda _: connection, line)
+    line = _RESUME.sub("call the rollout again", line)
+    return f"{line} (needs the Job's volumes)" if _NEEDS_POD.search(line) else line

@@ -1,0 +1,23 @@
+"""The hints in a Job's log, as the operator sees them."""
+
+import pytest
+
+from orchestrator.maintenance.in_cluster.hints import for_operator
+from orchestrator.maintenance.in_cluster.pod import KUBECONFIG
+
+POD, OURS = f"--kubeconfig {KUBECONFIG}", "--context staging"
+
+
+@pytest.mark.parametrize(
+    ("logged", "shown"),
+    [
+        (f"hint: orchestrator continue {POD}", f"hint: orchestrator continue {OURS}"),
+        (f"`orchestrator status {POD} --context admin@k8s.io`.", f"`orchestrator status {OURS}`."),
+        (f"kubectl {POD} --context 'a b' get pdb", f"kubectl {OURS} get pdb"),
+        (f"To continue: orchestrator resume play-1 {POD} --ssh", "To continue: call the rollout again"),
+        (f"orchestrator undo play-1 {POD}", f"orchestrator undo play-1 {OURS} (needs the Job's volumes)"),
+        (f"error: cannot read {KUBECONFIG}", f"error: cannot read {KUBECONFIG}"),
+    ],
+)
+def test_hint_leads_to_the_cluster_from_the_operators_machine(logged, shown):
+    assert for_operator(logged, OURS) == shown
