@@ -21,7 +21,7 @@ from orchestrator.cli.output import show, warn
 from orchestrator.cli.run_selection import resolve_last
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import attempt_all, merge_errors
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.fleet.connection import records_of
@@ -68,7 +68,11 @@ def decide(state: HoldState, target: str, reason: str, several: FleetFlags, comm
     target, _ = resolve_last(target, releases=False)
     decision = partial(Hold, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
-        subject, lines = key, _decide_rollout(decision(key), _clusters_of(key, several, common))
+        subject = key
+        if state is HoldState.ABANDONED and not several.given and _has_left_fleet(app, key, common):
+            lines = _abandon_in_removed_cluster(app, decision(key))
+        else:
+            lines = _decide_rollout(decision(key), _clusters_of(key, several, common))
     elif several.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
     else:
@@ -76,6 +80,8 @@ def decide(state: HoldState, target: str, reason: str, several: FleetFlags, comm
         if state is HoldState.ABANDONED:
             lines = _abandon_run(app, decision(subject))
         else:
+            if target:
+                _refuse_abandoned_run(app, subject)
             lines = _decide_cluster(app, decision(CLUSTER, run=subject))
     document = {"kind": "RunResult", "run": subject or None, "command": "hold", "outcome": state.value}
     show(common.output, document, "\n".join(lines))
@@ -88,11 +94,11 @@ def _find_run(app: App, target: str, state: HoldState) -> str:
     """Return the run that is meant, and connect to its cluster. Without a `target`, it is the one with the lock."""
     try:
         known = journal.read(runs.directory(runs.resolve(target)))
-    except BadUsage:  # it may be a colleague's, or a Job's
+    except BadUsage as err:  # it may be a colleague's, or a Job's
         lease, held = app.read_lease(), in_force(app.records.read(), CLUSTER)
         visible = [each.run for each in (lease, held) if each and each.run]
         if target and target not in visible:
-            raise
+            raise BadUsage(str(err), remedy=_unknown_run_hint(target, err)) from err
         return target or next(iter(visible), "")
     if known.ended and state is not HoldState.CONTINUED:
         raise Refused(
@@ -101,6 +107,18 @@ def _find_run(app: App, target: str, state: HoldState) -> str:
     app.use_cluster_of_run(known)
     playbook, _ = known.meta.get(runs.PLAYBOOK) or ("", "")
     return str(playbook or known.run)
+
+
+def _unknown_run_hint(target: str, err: BadUsage) -> str:
+    if target.startswith("job/"):
+        return "use the --context of the cluster that the Job changes, and the run's ID from its status"
+    shared = f"to see the cluster's run and rollouts: {suggest.orchestrator('status')}"
+    return f"{err.remedy}\n{shared}" if runs.listing() else shared
+
+
+def _refuse_abandoned_run(app: App, run: str) -> None:
+    if decision := in_force(app.records.read(), run):
+        raise Refused(f"run {run} was {decision}", remedy="to hold or continue the whole cluster, leave out the run")
 
 
 def _has_safe_point(run: str) -> bool:
@@ -113,6 +131,8 @@ def _decide_cluster(app: App, hold: Hold) -> list[str]:
     rollouts = list(dict.fromkeys(mark.key for mark in marks_in(records) if is_open(mark, records)))
     if hold.stops:
         lines = [f"Maintenance of {app.cluster_label} is on hold. Backups and repairs still work."]
+        if earlier and earlier.stops:
+            lines.append(f"It was already {earlier}")
         if hold.run:
             effect = "pauses before its next node" if _has_safe_point(hold.run) else "has no safe point, and finishes"
             lines.append(f"Run {hold.run} {effect}.")
@@ -121,7 +141,7 @@ def _decide_cluster(app: App, hold: Hold) -> list[str]:
     else:
         was_held = earlier is not None and earlier.stops
         lines = [f"Maintenance of {app.cluster_label} {'may continue' if was_held else 'is not on hold'}."]
-        if earlier and was_held and earlier.run:
+        if earlier and was_held and earlier.run and not in_force(records, earlier.run):
             lines.append(
                 f"If its run has paused, resume it where it ran: {suggest.orchestrator('resume', earlier.run)}"
             )
@@ -171,17 +191,46 @@ def _clusters_of(key: str, several: FleetFlags, common: Common) -> list[FleetClu
     """Return the clusters to tell: the selected ones, else those of the rollout's fleet file, else the current one."""
     if several.given:
         return several.clusters(common)
-    started = next(runs.journals(run for run in _own_rollouts() if run.rollout == key), None)
-    typed = command_line.parse(command_line.root_command(), started.meta["command"]) if started else None
-    if typed is None or common.context:
-        return [FleetCluster(common.context or "the current cluster", common.context or "", common.kubeconfig)]
-    if kubeconfig := typed.value_of("--kubeconfig"):
-        common = replace(common, kubeconfig=common.kubeconfig or Path(kubeconfig))
     try:
-        return list(load_fleet(Path(typed.value_of("--fleet")), common).clusters.values())
+        listed = [] if common.context else _fleet_of(key, common)
     except BadUsage as err:  # a broken fleet file must not prevent a hold
         warn(f"warning: only this machine is told: {err}")
         return []
+    return listed or [FleetCluster(common.context or "the current cluster", common.context or "", common.kubeconfig)]
+
+
+def _fleet_of(key: str, common: Common) -> list[FleetCluster]:
+    """Return the clusters that the rollout's fleet file lists now; [] if this machine has never called it."""
+    started = next(runs.journals(run for run in _own_rollouts() if run.rollout == key), None)
+    typed = command_line.parse(command_line.root_command(), started.meta["command"]) if started else None
+    if typed is None:
+        return []
+    if kubeconfig := typed.value_of("--kubeconfig"):
+        common = replace(common, kubeconfig=common.kubeconfig or Path(kubeconfig))
+    return list(load_fleet(Path(typed.value_of("--fleet")), replace(common, context=None)).clusters.values())
+
+
+def _has_left_fleet(app: App, key: str, common: Common) -> bool:
+    """Return whether `--context` selects a cluster that shows the rollout, but is no longer in its fleet file."""
+    if not common.context:
+        return False
+    with suppress(OrchestratorError):
+        listed = [cluster.context for cluster in _fleet_of(key, common)]
+        if listed and common.context not in listed:
+            return any(mark.key == key for mark in marks_in(app.records.read()))
+    return False
+
+
+def _abandon_in_removed_cluster(app: App, hold: Hold) -> list[str]:
+    app.records.update(partial(with_hold, hold))
+    return [
+        f"Rollout {hold.subject} is abandoned only in {app.cluster_label}, which is not in its fleet file.",
+        "If the fleet file lists this cluster again, or under another context, the whole rollout is abandoned.",
+    ]
+
+
+def _is_finished_in(records: Records, key: str) -> bool:
+    return any(mark.key == key and mark.rollout_state == "finished" for mark in marks_in(records))
 
 
 def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
@@ -201,6 +250,11 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     earlier = latest([local_hold(key), *(hold_of(records, key) for records in found.values())])
     if earlier and earlier.state is HoldState.ABANDONED and hold.state is not HoldState.ABANDONED:
         raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
+    if hold.stops and by_name and all(_is_finished_in(found.get(name, {}), key) for name in by_name):
+        raise Refused(
+            f"rollout {key} has already finished in {names(list(by_name))}",
+            remedy="if it has other clusters, select them with --fleet FILE",
+        )
     hold = following(hold, earlier)
     if is_local:
         save_local_hold(hold)

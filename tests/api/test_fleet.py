@@ -180,6 +180,19 @@ def test_hold_undo_and_abandon_reach_the_other_operator(world, fleet, tmp_path):
     assert (tmp_path / "log").read_text().split() == ["ran"]
 
 
+def test_abandoning_a_removed_cluster_clears_its_status_and_leaves_the_rollout_alone(world, fleet, tmp_path):
+    play = two_stages(tmp_path)
+    name = fleet.json(*play, code=4)["name"]
+    write_yaml(tmp_path / "fleet.yaml", clusters={"staging": None}, stages=[{"clusters": ["staging"]}])
+
+    fleet("abandon", name, "--context", "prod")
+
+    assert not fleet.json("status", "--context", "prod")["rollouts"]
+    fleet(*play)
+    fleet("abandon", name, code=20)  # it has finished
+    fleet(*play)
+
+
 def test_no_cluster_is_touched_if_a_later_one_cannot_be_planned(world, fleet, tmp_path):
     clusters = {
         "staging": {"vars": {"node": "n1"}},
@@ -232,7 +245,23 @@ def test_job_resumes_after_a_kill_and_is_not_retried_after_a_failure(world, flee
     assert len(list((tmp_path / "pods/orchestrator-staging/orchestrator/runs").iterdir())) == 1
     [job] = pods.client.get(JOBS)["items"]
     assert job["spec"]["podReplacementPolicy"] == "Failed"
+    assert job["metadata"]["annotations"]["kube-orchestrator.io/connection"] == "--context staging"
     assert plane.token("operator") not in json.dumps(job)
+
+
+def test_abandoned_run_of_a_job_only_starts_over_on_request(world, fleet, plane, pods, tmp_path):
+    pods.client.create(secret("orchestrator-staging", kubeconfig=plane.kubeconfig.read_text()))
+    play, log = as_job(tmp_path, "staging"), tmp_path / "log"
+    abandon = f"XDG_STATE_HOME={tmp_path}/colleague {fleet.program} abandon $ORCHESTRATOR_RUN"
+    steps = [{"run": f"test -e {log} || {abandon}; echo first >> {log}"}, {"run": f"echo second >> {log}"}]
+    write_yaml(tmp_path / "book.yaml", vars={"who": ""}, steps=steps)
+
+    fleet(*play, code=20)
+    assert "abandoned" in fleet.json(*play, code=11)["clusters"][0]["why"]
+    fleet(*play, "--retry", "staging")
+
+    assert log.read_text().split() == ["first", "first", "second"], pods.output()
+    pods.client.ask("DELETE", f"{JOBS}?propagationPolicy=Background")
 
 
 @pytest.fixture
@@ -253,6 +282,10 @@ def test_job_gets_the_local_settings_through_a_secret(with_settings, fleet, pods
     assert [shown.count(text) for text in ("postgres", "77m", "hunter2")] == [1, 1, 2]
     assert "hunter2" not in json.dumps([said, pods.client.get(JOBS), pods.client.get(f"{CORE}/configmaps")])
     assert not any(each["metadata"]["name"].endswith("-plan") for each in pods.client.get(f"{CORE}/secrets")["items"])
+
+
+def test_quiet_rollout_does_not_warn_about_the_settings_of_its_jobs(with_settings, fleet):
+    assert fleet(*with_settings, "--quiet").stderr == ""
 
 
 def test_without_access_to_secrets_the_job_gets_all_settings_but_the_hooks(

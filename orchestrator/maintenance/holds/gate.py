@@ -19,6 +19,7 @@ from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, hold_
 
 #: The commands of a playbook that start a run with `Holding.WITH_CLUSTER`.
 _HELD_COMMANDS = ("drain", "reboot", "os-upgrade", "upgrade apply", "upgrade finish", "node run", "node remove")
+_RUN_STEP = "playbook.shell"
 
 
 class HoldGate:
@@ -49,9 +50,10 @@ class HoldGate:
         """Check before a step of a node that is in service.
 
         Kinds that take no node out of service finish what they have begun. So does a playbook: its command may have a
-        node to bring back, and then checks for itself.
+        node to bring back, and then checks for itself. A `run` step cannot check, and would start from its beginning.
         """
-        if self._holding is Holding.WITH_CLUSTER or not any(step.id in own.history for step in lane.steps):
+        has_begun = any(step.id in own.history and step.action != _RUN_STEP for step in lane.steps)
+        if self._holding is Holding.WITH_CLUSTER or not has_begun:
             self.check()
 
     def _find(self) -> Hold | None:

@@ -74,7 +74,12 @@ def latest(holds: Iterable[Hold | None]) -> Hold | None:
 
 
 def following(hold: Hold, earlier: Hold | None) -> Hold:
-    """Date a decision after the one that it replaces, whose author may have had a faster clock."""
+    """Date a decision after the one that it replaces, whose author may have had a faster clock.
+
+    Repeating a decision without a reason keeps the earlier reason.
+    """
+    if earlier and earlier.state is hold.state and not hold.reason:
+        hold = msgspec.structs.replace(hold, reason=earlier.reason)
     return msgspec.structs.replace(hold, at=max(hold.at, earlier.at + 0.001)) if earlier else hold
 
 

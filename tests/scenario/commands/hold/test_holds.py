@@ -7,8 +7,10 @@ import pytest
 
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.holds.model import CLUSTER, Hold, HoldState, with_hold
+from tests.fakes.crash import Crash
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_world import At
+from tests.scenario.operations.clusters import add_a_deployment, has_a_new_ca, provide_a_host
 
 pytestmark = pytest.mark.slow
 REBOOT = "reboot node-1 node-2 --yes"
@@ -75,6 +77,7 @@ def test_colleague_can_abandon_the_run_with_the_lock(cluster):
     cluster.run(f"abandon {run}")
     cluster.use_machine("state")
 
+    cluster.run(f"continue {run}", code=20)
     assert f"undo {run} --abandon" in cluster.run("resume last", code=20).err
     cluster.run(f"undo {run} --abandon --yes")
     assert touched(cluster) == ["node-1"]
@@ -87,6 +90,28 @@ def test_mistake_stores_nothing(cluster, words):
     assert cluster.records.read() == {}
 
 
+@pytest.mark.parametrize(("decision", "code"), [("hold", 4), ("abandon", 20)])
+def test_unfinished_shell_step_is_not_repeated_after_a_decision(cluster, decision, code):
+    (cluster.home / "night.yaml").write_text("steps: [{run: 'echo ran >> log; false'}]")
+    cluster.run("play night.yaml --yes", code=11)
+    cluster.run(f"{decision} last")
+
+    cluster.run("resume last", code=code)
+
+    assert (cluster.home / "log").read_text() == "ran\n"
+
+
+def test_second_hold_keeps_the_reason(cluster):
+    cluster.run("hold --reason freeze --owner bob")
+
+    assert "held by bob" in cluster.run("hold").out
+    assert json.loads(cluster.run("status -o json").out)["hold"]["reason"] == "freeze"
+
+
+def test_unknown_rollout_points_to_status(cluster):
+    assert "orchestrator status" in cluster.run("hold rollout", code=2).err
+
+
 def test_role_of_an_earlier_release_gets_one_warning(cluster):
     def forbidden():
         raise ApiForbidden("no", remedy="none")
@@ -94,3 +119,57 @@ def test_role_of_an_earlier_release_gets_one_warning(cluster):
     cluster.records.before = forbidden
 
     assert cluster.run(REBOOT).err.count("cannot see holds") == 1
+
+
+def test_hold_blocks_the_removal_of_a_node_but_not_a_new_node(cluster):
+    provide_a_host(cluster)
+    cluster.run("hold")
+
+    cluster.run("node remove node-1 --yes", code=4)
+    cluster.run("node add new-1 --role worker --yes")
+
+    assert {"node-1", "new-1"} <= cluster.site.machines.keys()
+
+
+def test_held_removal_pauses_while_the_node_can_still_be_kept(cluster):
+    cluster.kill("node remove node-1 --yes", after="cordon node-1")
+    cluster.run("hold last")
+
+    cluster.run("resume last", code=4)
+    cluster.run("undo last --yes")
+
+    assert not cluster.site.cordons()["node-1"]
+
+
+def test_held_removal_does_not_pause_with_a_stopped_api_server(tmp_path, monkeypatch):
+    cluster = Simulation(kubeadm_cluster(planes=3), tmp_path / "home", monkeypatch)
+    cluster.kill("node remove cp-2 --yes", after="stop_api_server")
+    cluster.run("hold last")
+
+    cluster.run("resume last")
+
+    assert "cp-2" not in cluster.site.members.names()
+
+
+def test_held_addition_finishes_its_node(cluster):
+    provide_a_host(cluster)
+    cluster.kill("node add new-1 --role worker --yes", after="create_token")
+    cluster.run("hold last")
+
+    cluster.run("resume last")
+
+    assert "new-1" in cluster.site.machines
+
+
+def test_ca_replacement_only_pauses_if_it_is_the_run_that_was_held(cluster):
+    add_a_deployment(cluster)
+    cluster.run("hold")
+    with pytest.raises(Crash):
+        cluster.run("certificates replace-ca --yes", life=At((), time=25))
+    cluster.run("hold last")
+
+    cluster.run("resume last", code=4)
+    cluster.run("continue")
+    cluster.run("resume last")
+
+    assert has_a_new_ca(cluster.site)
