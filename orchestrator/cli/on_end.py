@@ -14,6 +14,7 @@ from orchestrator.child_process import ChildProcess
 from orchestrator.cli import refusal
 from orchestrator.cli.command_line import CommandLine
 from orchestrator.cli.output import warn
+from orchestrator.cli.repeated_refusal import notify_unless_repeated
 from orchestrator.cluster.user_commands import ON_END, local_environment, script_argv
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import stopping
@@ -72,7 +73,7 @@ def report_refusal(line: CommandLine, exit_code: int, error: str) -> None:
         error=error or f"exited with code {exit_code} before its run began",
         choice=refusal.choice_of(line),
     )
-    notify(line.settings, refused)
+    notify_unless_repeated(line, refused.error, lambda: notify(line.settings, refused))
 
 
 def notify(settings: Mapping[str, Any], told: Notification) -> bool:

@@ -120,3 +120,22 @@ def test_declined_confirmation_is_not_reported(desk):
     os.close(keyboard)
     os.close(terminal)
     assert (code, desk.told(), (desk.path / "m.prom").exists()) == (20, [], False)
+
+
+def test_timer_reports_a_broken_fleet_file_once_per_change(desk, api):
+    api.on("GET", "/api/v1/namespaces/kube-system", ok({"metadata": {"uid": "one"}}))
+    repaired = "clusters: {stub: {context: stub}}\nstages: [{name: all, clusters: [stub]}]"
+
+    for text in ("[", "[", "typo: 1", "typo: 1", repaired, "typo: 1", repaired):
+        (desk.path / "fleet.yaml").write_text(text)
+        desk.run("play", "night.yaml", "--fleet", "fleet.yaml")
+
+    assert [line.partition("|")[0] for line in desk.told()] == ["refusal", "refusal", "rollout", "refusal", "rollout"]
+
+
+def test_broken_fleet_file_is_reported_until_the_hook_succeeds(desk, monkeypatch):
+    for code in (1, 0, 0):
+        monkeypatch.setenv("ORCHESTRATOR_ON_END", f"echo {code} >> told; exit {code}")
+        desk.run(*FLEET.split())
+
+    assert desk.told() == ["1", "0"]
