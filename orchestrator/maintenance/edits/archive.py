@@ -14,6 +14,7 @@ def pack(files: Mapping[str, str]) -> bytes:
         for name, text in files.items():
             content = text.encode()
             entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(content), 0o600
+            entry.size = len(content)
+            entry.mode = 0o600
             tar.addfile(entry, io.BytesIO(content))
     return archive.getvalue()

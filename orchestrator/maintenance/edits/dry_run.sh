@@ -3,6 +3,7 @@
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
 set -u
+# The object goes to standard output through descriptor 3, while kubectl's errors are captured.
 exec 3>&1
 errors=$({
   kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system "$@" --dry-run=server -o json \

@@ -10,13 +10,14 @@ from collections.abc import Mapping
 from typing import Any
 
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits.settings import component_container
+from orchestrator.maintenance.edits.settings import command_and_args, component_container
 
 Pod = dict[str, Any]
 
 _PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
 #: Since 1.34, probes refer to their port by this name, and manifests have no empty creationTimestamp.
-_PROBE_PORT, _NAMED_PORTS_SINCE = "probe-port", (1, 34)
+_PROBE_PORT = "probe-port"
+_NAMED_PORTS_SINCE = (1, 34)
 #: The controller manager had this volume until 1.35.
 _FLEXVOLUME = "flexvolume-dir"
 #: The prefix of an etcd 3.6 flag -> its equivalent in etcd 3.5.
@@ -31,7 +32,8 @@ _ETCD_BOOTSTRAP_FLAGS = ("--initial-cluster=", "--initial-cluster-state=")
 def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
     """Return a pod as the kubeadm that wrote `old` would have written it, apart from its image."""
     result = copy.deepcopy(dict(pod))
-    container, old_container = component_container(result), component_container(old)
+    container = component_container(result)
+    old_container = component_container(old)
     if not any(port.get("name") == _PROBE_PORT for port in old_container.get("ports") or ()):
         _use_port_numbers(container)
     _use_old_probe_paths(container, old_container)
@@ -60,7 +62,9 @@ def set_list(parent: dict[str, Any], key: str, items: list[Any]) -> None:
 
 
 def _http_probes(container: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    return {name: request for name in _PROBES if (request := (container.get(name) or {}).get("httpGet"))}
+    """Return the `httpGet` of each probe that has one."""
+    requests = {name: (container.get(name) or {}).get("httpGet") for name in _PROBES}
+    return {name: request for name, request in requests.items() if request}
 
 
 def _use_port_numbers(container: dict[str, Any]) -> None:
@@ -87,14 +91,14 @@ def _use_old_probe_paths(container: dict[str, Any], old: dict[str, Any]) -> None
 
 
 def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
-    old_words = [str(word) for key in ("command", "args") for word in old.get(key) or ()]
-    words = [word for word in container["command"] if not word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
-    words += [word for word in old_words if word.startswith(_ETCD_BOOTSTRAP_FLAGS)]
-    for new_start, old_start in ETCD_3_5_FLAGS.items():
-        if any(word.startswith(old_start) for word in old_words):
+    old_args = command_and_args(old)
+    args = [arg for arg in container["command"] if not arg.startswith(_ETCD_BOOTSTRAP_FLAGS)]
+    args += [arg for arg in old_args if arg.startswith(_ETCD_BOOTSTRAP_FLAGS)]
+    for new_prefix, old_prefix in ETCD_3_5_FLAGS.items():
+        if any(arg.startswith(old_prefix) for arg in old_args):
             # With more gates than kubeadm's, the flag stays, and the flag check reports it.
-            words = [word if "," in word else word.replace(new_start, old_start) for word in words]
-    container["command"] = words
+            args = [arg if "," in arg else arg.replace(new_prefix, old_prefix) for arg in args]
+    container["command"] = args
 
 
 def _restore_flexvolume(pod: Pod, old: Mapping[str, Any]) -> None:

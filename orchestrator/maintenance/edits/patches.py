@@ -40,6 +40,7 @@ DIRECTORY = "/etc/kubernetes/upgrade-patches"
 _SUFFIX = "~edits"
 #: Source: kubeadm 1.31 to 1.37, `util/patches`. It knows `kubeproxydaemonset` since 1.37.
 _PATCH_TARGETS = {KUBELET: "kubeletconfiguration", COREDNS: "corednsdeployment", KUBE_PROXY: "kubeproxydaemonset"}
+#: The name of a patch file for the kubelet. The group is the type of the patch.
 _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategic))?.*\.(?:yaml|json)")
 _HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {DIRECTORY}\n"
 
@@ -49,19 +50,19 @@ def is_generated(name: str) -> bool:
     return f"{_SUFFIX}+" in name
 
 
-def patch_files(edits: Iterable[Edit], planned: Mapping[str, Document], own: PatchFiles) -> dict[str, str]:
-    """Return the user's `own` patches, followed by those that repeat the edits in kubeadm's `planned` documents."""
+def patch_files(edits: Iterable[Edit], planned: Mapping[str, Document], user_patches: PatchFiles) -> dict[str, str]:
+    """Return the user's patches, followed by those that repeat the edits in kubeadm's `planned` documents."""
     by_target: dict[str, list[Edit]] = {}
     for edit in edits:
         by_target.setdefault(edit.target, []).append(edit)
-    files = dict(own)
+    files = dict(user_patches)
     for target, its_edits in by_target.items():
         kind = "merge" if target == KUBELET else "json"
         patch = _merge_patch(its_edits) if target == KUBELET else _json_patch(its_edits, planned[target])
         name = f"{_PATCH_TARGETS.get(target, target)}{_SUFFIX}+{kind}.yaml"
         if patch:
             text = _HEADER + dump_as_kubeadm(patch)
-            files[name] = f"{own[name]}\n---\n{text}" if name in own else text
+            files[name] = f"{user_patches[name]}\n---\n{text}" if name in user_patches else text
     return files
 
 
@@ -77,7 +78,8 @@ def _merge_patch(edits: Iterable[Edit]) -> dict[str, Any]:
 
 def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
     """Each position in a list is tested first, so that kubeadm fails rather than change the wrong item."""
-    document, patch = copy.deepcopy(planned), []
+    document = copy.deepcopy(planned)
+    patch = []
     for edit in edits:
         if edit.holds_in(document) or not _is_patchable(edit):
             continue
@@ -94,41 +96,44 @@ def _is_patchable(edit: Edit) -> bool:
 
 def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     index = component_index(edit.target, pod)
-    container, pointer = pod["spec"]["containers"][index], f"/spec/containers/{index}"
+    container = pod["spec"]["containers"][index]
+    pointer = f"/spec/containers/{index}"
     # Many flags accumulate their values if they are repeated, so kubeadm's own value has to go.
     # So does its successor: etcd 3.6 exits if it gets both. Source: etcd 3.6, `embed/config.go`, `Validate`.
     successors = tuple(new for new, old in ETCD_3_5_FLAGS.items() if old == f"{edit.flag}=")
-    old = [
-        (f"{pointer}/{key}/{position}", word)
-        for key in ("command", "args")
-        for position, word in enumerate(container.get(key) or ())
-        if word.partition("=")[0] == edit.flag or word.startswith(successors)
-    ]
+    old = []  # the JSON pointer and the text of each argument to remove
+    for key in ("command", "args"):
+        for position, arg in enumerate(container.get(key) or ()):
+            if arg.partition("=")[0] == edit.flag or arg.startswith(successors):
+                old.append((f"{pointer}/{key}/{position}", arg))
     new = [f"{edit.flag}={value}" for value in edit.value or ()]
-    for place, word in reversed(old):
-        yield {"op": "test", "path": place, "value": word}
+    for path, arg in reversed(old):  # last first, so that the other positions stay valid
+        yield {"op": "test", "path": path, "value": arg}
         if len(old) == 1 and len(new) == 1:
-            yield {"op": "replace", "path": place, "value": new[0]}
+            yield {"op": "replace", "path": path, "value": new[0]}
             return
-        yield {"op": "remove", "path": place}
-    for word in new:
-        yield {"op": "add", "path": f"{pointer}/command/-", "value": word}
+        yield {"op": "remove", "path": path}
+    for arg in new:
+        yield {"op": "add", "path": f"{pointer}/command/-", "value": arg}
 
 
 def _set_field(edit: Edit, document: Document) -> Iterator[Operation]:
+    """Follow the edit's path, and set or remove the value at its end. Add the part of the path that is missing."""
     parent: Any = document
     pointer = ""
     for depth, key in enumerate(edit.path, start=1):
         if isinstance(parent, list):
             position = next((n for n, item in enumerate(parent) if item_key(item) == key), None)
-            parent = None if position is None else parent[position]
-            pointer += "/-" if position is None else f"/{position}"
-            if parent is not None:
-                tested = ("/name", parent["name"]) if "name" in parent else ("", parent)
-                yield {"op": "test", "path": pointer + tested[0], "value": tested[1]}
+            if position is None:
+                parent = None
+                pointer += "/-"  # the end of the list
+            else:
+                parent = parent[position]
+                pointer += f"/{position}"
+                yield _test_item(pointer, parent)
         else:
             parent = parent.get(key)
-            pointer += "/" + key.replace("~", "~0").replace("/", "~1")
+            pointer += "/" + key.replace("~", "~0").replace("/", "~1")  # escaped as in RFC 6901
         if parent is None:
             yield {"op": "add", "path": pointer, "value": _nested(edit.path[depth:], edit.value)}
             return
@@ -136,6 +141,13 @@ def _set_field(edit: Edit, document: Document) -> Iterator[Operation]:
         yield {"op": "remove", "path": pointer}
     else:
         yield {"op": "replace", "path": pointer, "value": edit.value}
+
+
+def _test_item(pointer: str, item: Document) -> Operation:
+    """Return the operation that checks that a list still has this item at this position."""
+    if "name" in item:
+        return {"op": "test", "path": f"{pointer}/name", "value": item["name"]}
+    return {"op": "test", "path": pointer, "value": item}
 
 
 def _nested(path: Sequence[str], value: Any) -> Any:
@@ -183,16 +195,18 @@ def apply_json_patch(document: Document, operations: Iterable[Operation]) -> dic
         for key in keys:
             parent = parent[int(key) if isinstance(parent, list) else key]
         is_list = isinstance(parent, list)
-        place = (len(parent) if last == "-" else int(last)) if is_list else last
+        position = last
+        if is_list:
+            position = len(parent) if last == "-" else int(last)
         value = copy.deepcopy(operation.get("value"))
         match operation["op"]:
             case "add" if is_list:
-                parent.insert(place, value)
+                parent.insert(position, value)
             case "add" | "replace":
-                parent[place] = value
+                parent[position] = value
             case "remove":
-                del parent[place]
-            case "test" if parent[place] == value:
+                del parent[position]
+            case "test" if parent[position] == value:
                 pass
             case _:
                 raise ValueError(f"{operation['op']} {operation['path']} failed")

@@ -34,6 +34,9 @@ KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 _MANIFESTS = {name: f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC}
 #: Source: kubeadm 1.34, `GetAPIEndpoint`: an upgrade takes the node's address from this annotation.
 _ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
+#: klog's info and warning lines, and kubeadm's hint about stack traces.
+_LOG_LINE = re.compile(r"[IW]\d{4} |To see the stack")
+_MAX_ERROR_LENGTH = 400
 #: What a ClusterConfiguration adds to a static pod. Source: kubeadm.k8s.io/v1beta4, `ControlPlaneComponent`.
 _EXTRAS = ("extraArgs", "extraVolumes", "extraEnvs")
 #: Source: kubeadm 1.34, `phases/addons/dns/manifests.go` and `phases/addons/proxy/manifests.go`.
@@ -61,21 +64,21 @@ def read_files(reader: ClusterReader, node: str, directory: str = "") -> NodeFil
     directory = directory.rstrip("/")
     paths = dict.fromkeys((*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY, directory or patches.DIRECTORY))
     parts = sections(reader.ask(node, READ_FILES, *paths))
-    if directory and directory != patches.DIRECTORY and (*directory.split(),) in _missing(parts):
+    if directory and directory != patches.DIRECTORY and _is_missing(parts, directory):
         raise FactUnreadable(
             f"{node} has no directory {directory}",
             remedy=f"kubeadm reads --patches on every node, so create it on {node}, even if it stays empty",
         )
     files = _files(parts)
-    own = _below(directory, files) if directory else {}
+    user_patches = _below(directory, files) if directory else {}
     if directory == patches.DIRECTORY:
-        own = {name: text for name, text in own.items() if not patches.is_generated(name)}
+        user_patches = {name: text for name, text in user_patches.items() if not patches.is_generated(name)}
     uses_kubeadms_file = reader.layout(node).kubelet_config == KUBELET_CONFIG
     return NodeFiles(
-        {name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
-        load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
-        own,
-        None if (patches.DIRECTORY,) in _missing(parts) else _below(patches.DIRECTORY, files),
+        manifests={name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
+        kubelet=load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
+        patches=user_patches,
+        saved=None if _is_missing(parts, patches.DIRECTORY) else _below(patches.DIRECTORY, files),
     )
 
 
@@ -85,11 +88,17 @@ def read_file(reader: ClusterReader, node: str, path: str) -> str:
 
 
 def _files(parts: Sections) -> dict[str, str]:
-    return dict(section.text.partition("\n")[::2] for section in parts.get("file", ()))
+    """Return the texts of the files by path. The first line of each section is the path."""
+    files = {}
+    for section in parts.get("file", ()):
+        path, _, text = section.text.partition("\n")
+        files[path] = text
+    return files
 
 
-def _missing(parts: Sections) -> list[tuple[str, ...]]:
-    return [section.words for section in parts.get("missing", ())]
+def _is_missing(parts: Sections, path: str) -> bool:
+    # A section's heading is split at spaces, and so is a path in it.
+    return any(section.words == tuple(path.split()) for section in parts.get("missing", ()))
 
 
 def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
@@ -99,8 +108,8 @@ def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
 
 def read_addons(reader: ClusterReader, node: str) -> dict[str, Document | None]:
     """Return the addons by name; None for one that does not exist. Those that cannot be read are left out."""
-    found = sections(reader.ask(node, READ_ADDONS)).get("addon", ())
-    return {section.words[0]: json.loads(section.text) if section.text.strip() else None for section in found}
+    addons = sections(reader.ask(node, READ_ADDONS)).get("addon", ())
+    return {section.words[0]: json.loads(section.text) if section.text.strip() else None for section in addons}
 
 
 def dry_run(reader: ClusterReader, node: str, document: Document, *arguments: str) -> tuple[Document | None, str]:
@@ -173,11 +182,11 @@ class Kubeadm:
         return yaml.safe_dump_all([cluster, node])
 
 
-def _ask_with_input(reader: ClusterReader, node: str, query: Query, words: Iterable[str], stdin: bytes) -> Sections:
+def _ask_with_input(reader: ClusterReader, node: str, query: Query, args: Iterable[str], stdin: bytes) -> Sections:
     with tempfile.NamedTemporaryFile(prefix="orchestrator-input-") as file:
         file.write(stdin)
         file.flush()
-        return sections(reader.ask(node, query, *words, stdin=Path(file.name)))
+        return sections(reader.ask(node, query, *args, stdin=Path(file.name)))
 
 
 def _workload(printed: str) -> Any:
@@ -188,9 +197,7 @@ def _workload(printed: str) -> Any:
 
 def _kubeadm_error(output: str) -> str:
     """Return kubeadm's message without its log lines, and without the patch that it quotes."""
-    lines = [
-        line for line in output.splitlines() if line.strip() and not re.match(r"[IW]\d{4} |To see the stack", line)
-    ]
+    lines = [line for line in output.splitlines() if line.strip() and not _LOG_LINE.match(line)]
     if lines and "patch" in lines[0]:  # the patch follows on its own lines, and then the cause after a colon
         lines = [lines[0], *(line.removeprefix(": ") for line in lines[1:] if line.startswith(": "))]
-    return without_passwords(" ".join(lines))[:400] or NO_MESSAGE
+    return without_passwords(" ".join(lines))[:_MAX_ERROR_LENGTH] or NO_MESSAGE

@@ -26,18 +26,20 @@ Document = Mapping[str, Any]
 SettingPath = tuple[str, ...]
 
 #: The targets of edits are the static pods in `STATIC`, and these.
-KUBELET, COREDNS, KUBE_PROXY = "kubelet", "coredns", "kube-proxy"
+KUBELET = "kubelet"
+COREDNS = "coredns"
+KUBE_PROXY = "kube-proxy"
 ADDONS = (COREDNS, KUBE_PROXY)
-#: The words of a static pod's command that come before its flags.
+#: The path of the setting that holds the binary in a static pod's command.
 COMMAND = ("command",)
 
 #: etcd reads the `initial-cluster` flags and its name only on its first start, and must never start again with
 #: `force-new-cluster`. Another check covers the data directory. Source: etcd, "Configuration options".
-_ETCD_OWN = re.compile(r"--(name|data-dir|force-new-cluster|initial-cluster(-state|-token)?)")
+_IGNORED_ETCD_FLAGS = re.compile(r"--(name|data-dir|force-new-cluster|initial-cluster(-state|-token)?)")
 _ETCD_DATA = "etcd-data"
 #: kubeadm finds these on each host. Source: kubeadm 1.34, `componentconfigs/kubelet_unix.go` and `postupgrade.go`.
-_KUBELET_OWN = {"apiVersion", "kind", "containerRuntimeEndpoint"}
-_RESOLVED = "/run/systemd/resolve/resolv.conf"
+_IGNORED_KUBELET_KEYS = {"apiVersion", "kind", "containerRuntimeEndpoint"}
+_SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 #: kubeadm keeps the number of replicas, and passes on the proxies of its environment. Source: kubeadm 1.34,
 #: `phases/addons` and `GetProxyEnvVars`.
 _PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
@@ -47,6 +49,7 @@ _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "
 #: In these mappings, an empty text is a value.
 _LABELS = {"labels", "annotations", "nodeSelector", "matchLabels"}
 _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-plugins", "--disable-admission-plugins"}
+_TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
 
@@ -90,13 +93,13 @@ def setting_in(target: str, path: SettingPath, document: Document) -> Edit:
 
 def find_edits(target: str, current: Document, planned: Document, default: Document) -> list[Edit]:
     """Return the edits that kubeadm would overwrite with `planned`. `default` is what it writes without any options."""
-    now, then, usual = (_settings(target, document) for document in (current, planned, default))
-    edits = [
-        Edit(target, path, value, replacement)
-        for path, value, replacement in _differences(target, (), now, then)
-        if _comparable(target, path, value) != _comparable(target, path, _value_at(usual, path))
-    ]
-    # Behind a wrapper such as `sh -c`, the flags are unknown.
+    default_settings = _settings(target, default)
+    edits = []
+    for edit in _differences(target, (), _settings(target, current), _settings(target, planned)):
+        default_value = _value_at(default_settings, edit.path)
+        if _comparable(target, edit.path, edit.value) != _comparable(target, edit.path, default_value):
+            edits.append(edit)
+    # Behind a wrapper such as `sh -c`, the flags are unknown, so only the changed command is reported.
     return [edit for edit in edits if edit.path == COMMAND] or edits
 
 
@@ -124,41 +127,54 @@ def component_container(pod: Document) -> dict[str, Any]:
     return container
 
 
+def command_and_args(container: Document) -> list[str]:
+    """Return a container's whole command line."""
+    command = container.get("command") or ()
+    args = container.get("args") or ()
+    return [str(arg) for arg in (*command, *args)]
+
+
 def _settings(target: str, document: Document) -> Document:
     """Return the parts of a document that an upgrade replaces. The flags of a static pod become keys."""
     if target == KUBELET:
-        own = _KUBELET_OWN | ({"resolvConf"} if document.get("resolvConf") == _RESOLVED else set())
-        return {key: value for key, value in document.items() if key not in own}
+        ignored = _IGNORED_KUBELET_KEYS | (
+            {"resolvConf"} if document.get("resolvConf") == _SYSTEMD_RESOLV_CONF else set()
+        )
+        return {key: value for key, value in document.items() if key not in ignored}
     if target not in STATIC:
         return {"spec": {key: value for key, value in document["spec"].items() if key != "replicas"}}
     containers = list(document["spec"]["containers"])
     index = component_index(target, document)
-    container = containers[index] = {**containers[index], "name": target}
-    words = [str(word) for key in ("command", "args") for word in container.pop(key, None) or ()]
+    args = command_and_args(containers[index])
+    container = {key: value for key, value in containers[index].items() if key not in ("command", "args")}
+    container["name"] = target
     # The tag is the version, which the upgrade is meant to change.
-    container["image"] = re.sub(r"(:[^:/@]+)?(@.*)?$", "", str(container.get("image")), count=1)
+    container["image"] = _TAG_AND_DIGEST.sub("", str(container.get("image")), count=1)
+    containers[index] = container
     flags: dict[str, list[str]] = {}
-    for name, value in parse_flags(words):
+    for name, value in parse_flags(args):
         flags.setdefault(f"--{name}", []).append(value)
     return {
-        COMMAND[0]: words[0].rpartition("/")[2] if words else "",
+        COMMAND[0]: args[0].rpartition("/")[2] if args else "",
         **flags,
         "metadata": document.get("metadata"),
         "spec": {**document["spec"], "containers": containers},
     }
 
 
-def _differences(target: str, path: SettingPath, now: Any, then: Any) -> Iterator[tuple[SettingPath, Any, Any]]:
+def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> Iterator[Edit]:
     """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
-    if _is_ignored(target, path, now) or _comparable(target, path, now) == _comparable(target, path, then):
+    if _is_ignored(target, path, current) or _comparable(target, path, current) == _comparable(target, path, planned):
         return
-    is_new_item = then is None and path[-1].startswith("[")
-    parts, other_parts = _parts(target, now), _parts(target, then)
-    if parts is None or other_parts is None or is_new_item or (now is None and not isinstance(then, list)):
-        yield path, now, then
+    is_removed = current is None and not isinstance(planned, list)
+    is_new_item = planned is None and path[-1].startswith("[")
+    current_parts = _parts(target, current)
+    planned_parts = _parts(target, planned)
+    if current_parts is None or planned_parts is None or is_new_item or is_removed:
+        yield Edit(target, path, value=current, replacement=planned)
         return
-    for key in {**parts, **other_parts}:
-        yield from _differences(target, (*path, key), parts.get(key), other_parts.get(key))
+    for key in {**current_parts, **planned_parts}:
+        yield from _differences(target, (*path, key), current_parts.get(key), planned_parts.get(key))
 
 
 def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
@@ -167,7 +183,9 @@ def _is_ignored(target: str, path: SettingPath, value: Any) -> bool:
     key = path[-1]
     if key in _NOT_SETTINGS or _PROXY_VARIABLE.fullmatch(key):
         return True
-    if target == "etcd" and (_ETCD_OWN.fullmatch(key) or (isinstance(value, dict) and value.get("name") == _ETCD_DATA)):
+    if target == "etcd" and (
+        _IGNORED_ETCD_FLAGS.fullmatch(key) or (isinstance(value, dict) and value.get("name") == _ETCD_DATA)
+    ):
         return True
     # A kubelet setting or a volume that only kubeadm has is gained, not lost. kubeadm mounts the directories with CA
     # certificates that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
@@ -249,7 +267,8 @@ def describe_edit(edit: Edit) -> str:
 
 
 def _shown(edit: Edit, value: Any) -> str:
-    if value is None or {"env", "command", "args", "annotations"} & set(edit.path) or _SECRET_FLAG.search(edit.flag):
+    may_be_secret = {"env", "command", "args", "annotations"} & set(edit.path) or _SECRET_FLAG.search(edit.flag)
+    if value is None or may_be_secret:
         return ""
     if isinstance(value, list) and not any(isinstance(item, dict | list) for item in value):
         value = ",".join(map(str, value))

@@ -75,27 +75,30 @@ class WritePatches(Converge):
         installed = host_facts(reader, step.node).kubeadm
         if installed != target_version(step):
             return self.Facts(kubeadm=str(installed or ""))
-        found = _needed_patches(reader, step)
-        return self.Facts(kubeadm=str(installed), saved=found.saved, changed=[*found.changed], dropped=[*found.dropped])
+        needed = _needed_patches(reader, step)
+        return self.Facts(
+            kubeadm=str(installed), saved=needed.saved, changed=[*needed.changed], dropped=[*needed.dropped]
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked before kubeadm changes anything, if it would not keep an edit."""
-        version, edits = str(target_version(step)), step.params.edits
+        version = str(target_version(step))
+        edits = step.params.edits
         work = f"keep {count(len(edits), 'manual edit')}" if edits else f"set etcd's {names(step.params.etcd_flags)}"
         if facts.kubeadm != version:
             why = f"{step.node}: cannot write patches for {version}: kubeadm is {facts.kubeadm or 'not installed'}"
             return Blocked(why, f"resume the run to install kubeadm {version}", until=step.params.kubeadm, then=work)
-        own = ("--patches", step.params.directory) if step.params.directory else ()
-        again = suggest.orchestrator("upgrade plan --keep-edits --to", version.removeprefix("v"), *own)
+        patches_flag = ("--patches", step.params.directory) if step.params.directory else ()
+        plan_again = suggest.orchestrator("upgrade plan --keep-edits --to", version.removeprefix("v"), *patches_flag)
         if facts.changed:
             return Blocked(
                 f"{step.node}: these settings have changed since the upgrade was planned: {names(facts.changed)}",
-                f"change them back and resume, or plan the rest of the upgrade again: {again}",
+                f"change them back and resume, or plan the rest of the upgrade again: {plan_again}",
             )
         if facts.dropped:
             return Blocked(
                 f"{step.node}: kubeadm {version} would not keep {names(facts.dropped)}",
-                f"remove these edits, then plan the rest of the upgrade again: {again}",
+                f"remove these edits, then plan the rest of the upgrade again: {plan_again}",
             )
         return Done(f"the patches are in {patches.DIRECTORY}") if facts.saved else Needed(work)
 
@@ -113,7 +116,10 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
     if changed := list(_missing(params.edits, documents)):
         return _Patches({}, changed=changed)
     edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
-    flags = [Edit("etcd", (name,), [value]) for name, _, value in (flag.partition("=") for flag in params.etcd_flags)]
+    flags = []
+    for flag in params.etcd_flags:
+        name, _, value = flag.partition("=")
+        flags.append(Edit("etcd", path=(name,), value=[value]))
     dropped: list[Edit] = []
     if not flags and all(edit.target == KUBELET for edit in edits):
         needed = patches.patch_files(edits, {}, files.patches)
@@ -122,15 +128,17 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
         planned = kubeadm.render(dict.fromkeys(edit.target for edit in (*edits, *flags)), files.patches)
         edits += [flag for flag in flags if not _is_set_by_variable(flag.flag, edits, planned["etcd"])]
         needed = patches.patch_files(edits, planned, files.patches)
-        _, dropped = survey.lost_despite(kubeadm, edits, needed)
-    return _Patches(needed, needed == files.saved, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
+        _, dropped = survey.render_with_patches(kubeadm, edits, needed)
+    return _Patches(needed, saved=needed == files.saved, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
 
 
 def _is_set_by_variable(flag: str, kept: Iterable[Edit], planned: Document) -> bool:
     """Return whether the new etcd will have the flag's variable, from a manual edit or from kubeadm."""
     path = etcd_variable(flag)
-    settings = (*kept, setting_in("etcd", path, planned))
-    return next(each.value is not None for each in settings if each.path == path)
+    for edit in kept:
+        if edit.path == path:
+            return edit.value is not None
+    return setting_in("etcd", path, planned).value is not None
 
 
 def _missing(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:

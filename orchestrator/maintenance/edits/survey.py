@@ -35,12 +35,12 @@ class FoundEdits:
     def __or__(self, other: FoundEdits) -> FoundEdits:
         """Combine the comparisons of different targets."""
         return FoundEdits(
-            (*self.edits, *other.edits),
-            (*self.unkeepable, *other.unkeepable),
-            {**self.planned, **other.planned},
-            {**self.with_edits, **other.with_edits},
-            self.problem or other.problem,
-            self.remedy or other.remedy,
+            edits=(*self.edits, *other.edits),
+            unkeepable=(*self.unkeepable, *other.unkeepable),
+            planned={**self.planned, **other.planned},
+            with_edits={**self.with_edits, **other.with_edits},
+            problem=self.problem or other.problem,
+            remedy=self.remedy or other.remedy,
         )
 
 
@@ -57,11 +57,9 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
     if invalid := sorted(files.manifests.keys() - current.keys()):
         return FoundEdits(problem=f"{invalid[0]}.yaml is not a valid pod")
     planned, default = _render_both(kubeadm, current, files.patches)
-    edits = [
-        edit
-        for target, pod in current.items()
-        for edit in find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
-    ]
+    edits = []
+    for target, pod in current.items():
+        edits += find_edits(target, pod, in_style_of(planned[target], pod), in_style_of(default[target], pod))
     return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), files.patches)
 
 
@@ -77,31 +75,34 @@ def compare_kubelet(files: NodeFiles, cluster_configuration: str) -> FoundEdits:
         return FoundEdits(problem=str(err))
     edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))
     with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, {}, {}))
-    return FoundEdits(edits, (), {KUBELET: planned}, {KUBELET: with_edits})
+    return FoundEdits(edits, planned={KUBELET: planned}, with_edits={KUBELET: with_edits})
 
 
 def compare_addons(
-    kubeadm: Kubeadm, current: Mapping[str, Document], own: PatchFiles
+    kubeadm: Kubeadm, current: Mapping[str, Document], user_patches: PatchFiles
 ) -> tuple[FoundEdits, dict[str, str]]:
     """Compare addons. Also return why the API server would reject kubeadm's, by name."""
-    planned, default = _render_both(kubeadm, current, own)
-    edits, rejected = [], {}
+    planned, default = _render_both(kubeadm, current, user_patches)
+    edits = []
+    rejected = {}
     for name, addon in current.items():
         stored, error = queries.dry_run(kubeadm.reader, kubeadm.node, planned[name], "replace")
         if stored is None:
             rejected[name] = error
             continue
-        usual = None
+        stored_default = None
         if default[name] != planned[name]:
-            usual, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
-        found = find_edits(name, addon, stored, usual or stored)
+            stored_default, _ = queries.dry_run(kubeadm.reader, kubeadm.node, default[name], "replace")
+        differences = find_edits(name, addon, stored, stored_default or stored)
         # The addon of another version also differs wherever kubeadm has changed, which shows in the field's manager.
-        is_same_version = not any(edit.name == "image" for edit in found)
-        edits += [edit for edit in found if is_same_version or _is_set_by_hand(edit, addon)]
-    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), own), rejected
+        is_same_version = not any(edit.name == "image" for edit in differences)
+        edits += [edit for edit in differences if is_same_version or _is_set_by_hand(edit, addon)]
+    return _with_patches_tried(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
 
 
-def lost_despite(kubeadm: Kubeadm, edits: Sequence[Edit], files: PatchFiles) -> tuple[dict[str, Document], list[Edit]]:
+def render_with_patches(
+    kubeadm: Kubeadm, edits: Sequence[Edit], files: PatchFiles
+) -> tuple[dict[str, Document], list[Edit]]:
     """Have kubeadm apply patches. Return its documents, and the edits that they lack. It knows best what it drops."""
     rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
     return rendered, [edit for edit in edits if edit.target != KUBELET and not edit.holds_in(rendered[edit.target])]
@@ -114,48 +115,55 @@ def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: 
 
 
 def _render_both(
-    kubeadm: Kubeadm, targets: Iterable[str], own: PatchFiles
+    kubeadm: Kubeadm, targets: Iterable[str], user_patches: PatchFiles
 ) -> tuple[dict[str, Document], dict[str, Document]]:
     """Return what kubeadm would write with the user's configuration and patches, and without them."""
-    planned = kubeadm.render(targets, own)
-    return planned, kubeadm.render(targets, {}, extras=False) if own or kubeadm.has_extras(targets) else planned
+    planned = kubeadm.render(targets, user_patches)
+    if user_patches or kubeadm.has_extras(targets):
+        return planned, kubeadm.render(targets, {}, extras=False)
+    return planned, planned
 
 
-def _with_patches_tried(kubeadm: Kubeadm, found: FoundEdits, own: PatchFiles) -> FoundEdits:
+def _with_patches_tried(kubeadm: Kubeadm, comparison: FoundEdits, user_patches: PatchFiles) -> FoundEdits:
     """Find the edits that no patch can repeat. Raise FactUnreadable if kubeadm fails for another reason."""
 
     def attempt(edits: Sequence[Edit]) -> tuple[dict[str, Document], list[Edit]]:
-        return lost_despite(kubeadm, edits, patches.patch_files(edits, found.planned, own))
+        return render_with_patches(kubeadm, edits, patches.patch_files(edits, comparison.planned, user_patches))
 
     def is_rejected(edit: Edit) -> bool:
         try:
             attempt([edit])
         except FactUnreadable:
-            kubeadm.render([edit.target], own)  # the edit is only to blame if kubeadm works without it
+            kubeadm.render([edit.target], user_patches)  # the edit is only to blame if kubeadm works without it
             return True
         return False
 
     rejected = []
     try:
-        rendered, lost = attempt(found.edits)
+        rendered, lost = attempt(comparison.edits)
     except FactUnreadable:  # one value of the wrong type fails all patches
-        rejected = [edit for edit in found.edits if is_rejected(edit)]
-        rendered, lost = attempt([edit for edit in found.edits if edit not in rejected])
-    return replace(found, unkeepable=(*rejected, *lost), with_edits={**found.planned, **rendered})
+        rejected = [edit for edit in comparison.edits if is_rejected(edit)]
+        rendered, lost = attempt([edit for edit in comparison.edits if edit not in rejected])
+    return replace(comparison, unkeepable=(*rejected, *lost), with_edits={**comparison.planned, **rendered})
 
 
 def _is_set_by_hand(edit: Edit, addon: Document) -> bool:
+    """Return whether a field manager other than kubeadm owns the edited setting."""
+    entries = (entry for entry in addon["metadata"].get("managedFields") or () if entry.get("manager") != "kubeadm")
+    return any(_owns(entry["fieldsV1"], edit.path) for entry in entries if entry.get("fieldsV1"))
+
+
+def _owns(fields: Mapping[str, Any], path: Sequence[str]) -> bool:
     # Source: Kubernetes' documentation, "Server-Side Apply": `f:NAME` is a field, `k:{…}` an item of a list, and a
     # field without children is owned as a whole.
-    def owns(fields: Mapping[str, Any], path: Sequence[str]) -> bool:
-        if not path or not fields:
-            return True
-        if not path[0].startswith("["):
-            return f"f:{path[0]}" in fields and owns(fields[f"f:{path[0]}"], path[1:])
-        # Mounts and ports have other keys than their names.
-        named = [key for key in fields if key.startswith('k:{"name":')]
-        items = [key for key in named if key == f'k:{{"name":"{path[0][1:-1]}"}}'] if named else list(fields)
-        return any(key.startswith("k:") and owns(fields[key], path[1:]) for key in items)
-
-    entries = (entry for entry in addon["metadata"].get("managedFields") or () if entry.get("manager") != "kubeadm")
-    return any(owns(entry["fieldsV1"], edit.path) for entry in entries if entry.get("fieldsV1"))
+    if not path or not fields:
+        return True
+    first, *rest = path
+    if not first.startswith("["):
+        keys = [f"f:{first}"]
+    elif any(key.startswith('k:{"name":') for key in fields):
+        item_name = first[1:-1]
+        keys = [f'k:{{"name":"{item_name}"}}']
+    else:  # mounts and ports are not keyed by name, so any item may be the one
+        keys = [key for key in fields if key.startswith("k:")]
+    return any(_owns(fields[key], rest) for key in keys if key in fields)

@@ -10,7 +10,8 @@ from orchestrator.cluster.facts.limits import CERTIFICATE_EXPIRY_WARNING_S
 from orchestrator.cluster.facts.packages import CHANGE_REPOSITORY, SWITCHED_OFF, TRUSTED, AvailablePackages
 from orchestrator.maintenance.findings import Finding, Severity
 
-REPOSITORY, KEYRING = "https://pkgs.k8s.io/core:/stable:/v", "/etc/apt/keyrings/kubernetes-apt-keyring.gpg"
+REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v"
+KEYRING = "/etc/apt/keyrings/kubernetes-apt-keyring.gpg"
 
 
 def unusable_repository(
@@ -37,18 +38,19 @@ def key_renewal(host: HostFacts, minor_version: str, path: str) -> str:
     # The key's expiry date is extended while its ID stays, and only newer minors may publish the extension. Source:
     # kubernetes/release#3818.
     entries = " ".join(entry for source in host.sources for entry in source.entries)
+    # The parts of a URL such as https://mirror.example/core:/stable:/v1.36/deb/ before and after the minor version.
     mirror = re.search(r"(https?://[^\s…]+/v)\d+\.\d+(/deb)/?(?:\s|$)", entries)
-    place = f"{mirror[1]}{minor_version}{mirror[2]}" if mirror else f"{REPOSITORY}{minor_version}/deb"
+    url = f"{mirror[1]}{minor_version}{mirror[2]}" if mirror else f"{REPOSITORY}{minor_version}/deb"
     if path.endswith(".sources") or path == TRUSTED:  # these files contain more than this key
-        return f"replace the key in {path} with {place}/Release.key"
-    fetched = f"curl -fsSL {place}/Release.key"
+        return f"replace the key in {path} with {url}/Release.key"
+    download = f"curl -fsSL {url}/Release.key"
     # Source: apt-secure(8), sources.list(5): the name of a file with ASCII armor ends with `.asc`.
-    return f"`{fetched} -o {path}`" if path.endswith(".asc") else f"`{fetched} | gpg --dearmor --yes -o {path}`"
+    return f"`{download} -o {path}`" if path.endswith(".asc") else f"`{download} | gpg --dearmor --yes -o {path}`"
 
 
 def expiring_keys(host: HostFacts, expires: Mapping[str, float], minor_version: str, now: float) -> Iterator[Finding]:
-    """Yield a finding for each repository key that expires soon. `ends` maps key files to expiry times."""
-    for path, at in sorted(expires.items()):
-        if 0 < at - now < CERTIFICATE_EXPIRY_WARNING_S:
-            text = f"the package repository's signing key expires in {(at - now) / 86400:.0f} days: {path}"
+    """Yield a finding for each repository key that expires soon. `expires` maps key files to expiry times."""
+    for path, expires_at in sorted(expires.items()):
+        if 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S:
+            text = f"the package repository's signing key expires in {(expires_at - now) / 86400:.0f} days: {path}"
             yield Finding("RepositoryKey", Severity.WARNING, host.node, text, key_renewal(host, minor_version, path))

@@ -51,7 +51,9 @@ class HoldPackages(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         lost = sorted(set(step.params.held) - set(facts.held))
-        return Needed(facts.away or f"no longer held: {names(lost, 5)}") if lost else Done("held as before")
+        if not lost:
+            return Done("held as before")
+        return Needed(facts.away or f"no longer held: {names(lost, 5)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()

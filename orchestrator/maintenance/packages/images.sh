@@ -17,8 +17,8 @@ without_unused_pause() {
 }
 # Write the images that the host lacks to `$dir/missing`, and those of them that it cannot do without to `$dir/needed`.
 find_missing_images() {
-  ctr --namespace k8s.io images ls -q > "$dir/there" && wanted "$1" "$2" > "$dir/wanted" || return
-  grep -vxF -f "$dir/there" "$dir/wanted" > "$dir/missing"
+  ctr --namespace k8s.io images ls -q > "$dir/present" && wanted "$1" "$2" > "$dir/wanted" || return
+  grep -vxF -f "$dir/present" "$dir/wanted" > "$dir/missing"
   without_unused_pause < "$dir/missing" > "$dir/needed"
 }
 # Pull the missing images through the CRI, because `ctr images pull` ignores the registry mirrors and credentials.

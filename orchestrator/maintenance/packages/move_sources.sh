@@ -4,6 +4,7 @@
 # shellcheck disable=SC2154 # `sources.sh` sets `files`
 move_sources() {
   for file in $files; do
+    # The minor versions that the file refers to now, such as `1.36` or `1.35-1.36`.
     old=$("$2" told "" "$file" | sed -n '1s/^@@source [^ ]* *//p' | tr ' ' -)
     case $old in "" | "$1") continue ;; esac
     real=$(readlink -f -- "$file") || return

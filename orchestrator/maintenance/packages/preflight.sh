@@ -4,22 +4,22 @@
 . ./maintenance/packages/images.sh
 set -u
 prepare_unpack "$@"
-unpack "$@" > "$dir/said" 2>&1 || { heading failed; body < "$dir/said"; exit 0; }
+unpack "$@" > "$dir/output" 2>&1 || { heading failed; body < "$dir/output"; exit 0; }
 export KUBEADM_UPGRADE_DRYRUN_DIR="$dir/dry"
 ignore=${5:+--ignore-preflight-errors=$5}
 # Source: kubeadm 1.32 is the first whose `upgrade apply` has phases (kubernetes#126032).
 check() {
   case $1 in
-    *-rc.*) early=--allow-release-candidate-upgrades ;;
-    *-*) early=--allow-experimental-upgrades ;;
-    *) early= ;;
+    *-rc.*) allow_prerelease=--allow-release-candidate-upgrades ;;
+    *-*) allow_prerelease=--allow-experimental-upgrades ;;
+    *) allow_prerelease= ;;
   esac
   if [ ! -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
     "$dir/new/usr/bin/kubeadm" upgrade node phase preflight $ignore
   elif "$dir/new/usr/bin/kubeadm" upgrade apply --help | grep -q preflight; then
-    "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $ignore $early "$1"
+    "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $ignore $allow_prerelease "$1"
   else
-    "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $early "$1"
+    "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $allow_prerelease "$1"
   fi
 }
 if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
@@ -27,7 +27,7 @@ if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   heading wanted "$rc"; without_unused_pause < "$dir/images" | body
   heading unlisted; tail -n 3 "$dir/why" | body
 fi
-check "$3" > "$dir/said" 2>&1; rc=$?
-installable "$@" >> "$dir/said"
-heading preflight "$rc"; grep -E '\[(ERROR|WARNING) ' "$dir/said" | body
-heading end; tail -n 3 "$dir/said" | body
+check "$3" > "$dir/output" 2>&1; rc=$?
+installable "$@" >> "$dir/output"
+heading preflight "$rc"; grep -E '\[(ERROR|WARNING) ' "$dir/output" | body
+heading end; tail -n 3 "$dir/output" | body

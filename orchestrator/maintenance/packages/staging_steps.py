@@ -29,8 +29,8 @@ from orchestrator.text import names
 STAGED = define("staged", script(__file__, "files/staged.sh"), 120.0)
 IMPORT_IMAGE = script(__file__, "files/import_image.sh")
 MAKE_DIRECTORY = script(__file__, "files/make_directory.sh")
-#: For one file, and for the whole step.
-SEND_S, STAGE_FILES_S = 900.0, 3600.0
+SEND_S = 900.0  # the timeout for one file
+STAGE_FILES_S = 3600.0  # the timeout for the whole step
 
 
 class StagedBinary(msgspec.Struct, frozen=True):
@@ -58,25 +58,27 @@ class StageFiles(Converge):
         images: list[str]  # the images that the host lacks
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        programs = step.params.programs
-        parts = sections(reader.ask(step.node, STAGED, *(f"{p.version}:{p.place or p.name}" for p in programs)))
-        staged = [[*section.text.split("\n"), "", ""][:3] for section in parts.get("staged", ())]
-        there = set(parts.text("images").split())
+        binaries = step.params.programs
+        parts = sections(
+            reader.ask(step.node, STAGED, *(f"{binary.version}:{binary.place or binary.name}" for binary in binaries))
+        )
+        staged = [section.text.split("\n")[:3] for section in parts.get("staged", ())]  # path, checksum, version
+        host_images = set(parts.text("images").split())
         return self.Facts(
-            programs=[StagedBinary(*each) for each in staged],
-            images=sorted(name for archive in step.params.images for name in archive.names - there),
+            programs=[StagedBinary(*lines) for lines in staged],
+            images=sorted(name for archive in step.params.images for name in archive.names - host_images),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has the files with their checksums, and each binary reports the right version there."""
         missing = []
-        for program, staged in zip(step.params.programs, facts.programs, strict=True):
-            if staged.sha256 != program.sha256:
-                missing.append(program.name)
-            elif staged.version != program.version:
+        for binary, staged in zip(step.params.programs, facts.programs, strict=True):
+            if staged.sha256 != binary.sha256:
+                missing.append(binary.name)
+            elif staged.version != binary.version:
                 what = f"is {staged.version}" if staged.version else "does not run on this host"
                 return Blocked(
-                    f"{step.node}: {program.path} should be {program.name} {program.version}, but {what}",
+                    f"{step.node}: {binary.path} should be {binary.name} {binary.version}, but {what}",
                     "run the command again with the right file; the binaries in use were not changed",
                 )
         if facts.images:
@@ -84,14 +86,15 @@ class StageFiles(Converge):
         return Needed(f"to upload: {names(missing, 10)}") if missing else Done("already uploaded")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        host, remedy = writer.host(step.node), f"check `df -h` on {step.node}, then resume the run"
-        for program, staged in zip(step.params.programs, facts.programs, strict=True):
-            if staged.sha256 != program.sha256:
+        host = writer.host(step.node)
+        remedy = f"check `df -h` on {step.node}, then resume the run"
+        for binary, staged in zip(step.params.programs, facts.programs, strict=True):
+            if staged.sha256 != binary.sha256:
                 run.guard()
                 directory = staged.path.rpartition("/")[0]
                 argv = invocation(MAKE_DIRECTORY, directory=directory)
                 run_command(writer, step.node, argv, timeout_s=30.0, remedy=remedy)
-                host.send(_unchanged(program), staged.path, mode=0o755, owner="", timeout_s=SEND_S)
+                host.send(_unchanged(binary), staged.path, mode=0o755, owner="", timeout_s=SEND_S)
         for archive in step.params.images:
             if archive.names & set(facts.images):
                 run.guard()

@@ -63,18 +63,23 @@ class PackageFacts(StepFacts, frozen=True, kw_only=True):
 
 def package_state(reader: ClusterReader, step: Step[Any]) -> PackageFacts:
     """Read the state of the step's packages."""
-    host, job = host_facts(reader, step.node), job_status(reader, step)
+    host = host_facts(reader, step.node)
+    job = job_status(reader, step)
     installed = {name: host.packages[name] for name in step.params.packages if name in host.packages}
     related = (*installed, *packages.DEPENDENCIES)
     return PackageFacts(
-        installed={name: str(p.version and replace(p.version, vendor="")) for name, p in installed.items()},
-        held=sorted(name for name, p in host.packages.items() if p.held and name in related),
-        whole=all(p.whole for p in installed.values()) and len(installed) == len(step.params.packages),
+        installed={name: str(_without_vendor(package.version)) for name, package in installed.items()},
+        held=sorted(name for name, package in host.packages.items() if package.held and name in related),
+        whole=all(package.whole for package in installed.values()) and len(installed) == len(step.params.packages),
         source=host.source,
         sources=[source.path for source in host.sources if source.used],
         trace=job.state,
         fetched=job.succeeded,
     )
+
+
+def _without_vendor(version: Version | None) -> Version | None:
+    return replace(version, vendor="") if version else None
 
 
 def held_before(facts: PackageFacts, step: Step[Any], history: History) -> list[str]:
@@ -90,9 +95,9 @@ def source_of(facts: PackageFacts | SetPackageRepository.Facts) -> ProgramSource
 def package_problem(facts: PackageFacts, names: tuple[str, ...], version: Version, held: list[str]) -> str:
     """Return why packages are not installed as they should be; "" when they are."""
     installed = {name: facts.installed.get(name, "not installed") for name in names}
-    wrong = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
-    if wrong:
-        return f"{', '.join(wrong)} → {version}"
+    mismatched = [f"{name} {present}" for name, present in installed.items() if present != str(version)]
+    if mismatched:
+        return f"{', '.join(mismatched)} → {version}"
     if not facts.whole:
         return "partly installed"
     lost = sorted(set(held) - set(facts.held))
@@ -120,7 +125,8 @@ def run_job(
     def report(err: Exception, pause_s: float) -> None:
         run.emit("retry.scheduled", level="warning", why=str(err), in_s=round(pause_s, 1))
 
-    job, limit_s = JobId(step.params.plan, step.id), timeout_s or step.timeout_s or 0.0
+    job = JobId(step.params.plan, step.id)
+    limit_s = timeout_s or step.timeout_s or 0.0
     return writer.run_to_completion(
         step.node, argv, job, timeout_s=limit_s, restart=restart, once=once, on_line=on_line, waiting=report
     )
@@ -149,7 +155,7 @@ class PrefetchPackages(Converge):
 
     def decide(self, facts: PackageFacts, step: Step[Params], history: History) -> Decision:
         version = target_version(step)
-        if not package_problem(facts, tuple(step.params.packages), version, []):
+        if not package_problem(facts, tuple(step.params.packages), version, held=[]):
             return Done(f"{version} is installed")
         if facts.fetched:
             return Done("downloaded")
@@ -247,17 +253,17 @@ def install(
     held = " ".join(run.first_facts(facts).held)
     command = command or source_of(facts).install()
     argv = invocation(command, held=held, sources=" ".join(facts.sources), packages=_with_versions(step))
-    done = run_installation(writer, step, argv, facts.trace, run)
+    result = run_installation(writer, step, argv, facts.trace, run)
     remedy = remedy or f"check {source_of(facts).checks} on {step.node}, then resume"
-    check_result(writer.host(step.node), done, remedy=remedy)
+    check_result(writer.host(step.node), result, remedy=remedy)
 
 
 def run_installation(
-    writer: ClusterWriter, step: Step[Any], argv: Sequence[str], trace: str, run: StepContext
+    writer: ClusterWriter, step: Step[Any], argv: Sequence[str], job_state: str, run: StepContext
 ) -> Completed:
-    """Run the step's command, which installs packages. `trace` is the state of an earlier attempt."""
+    """Run the step's command, which installs packages. `job_state` is the state of an earlier attempt."""
     try:  # a command that succeeded is repeated, since the packages are not as they should be
-        return run_job(writer, step, argv, run, restart=trace == "ended")
+        return run_job(writer, step, argv, run, restart=job_state == "ended")
     except (CommandTimedOut, CommandVanished) as err:
         err.remedy = f"check that {step.node} is up, then resume the run"
         raise

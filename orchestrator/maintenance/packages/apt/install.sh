@@ -5,19 +5,21 @@
 . ./at_exit.sh
 . ./maintenance/packages/apt/update.sh
 . ./maintenance/packages/apt/changes.sh
-change() {
+apt_install() {
   apt-get install -y ${downgrade:-} --ignore-hold --allow-change-held-packages --no-remove "$@"
 }
-lacks() { change -qq --print-uris "$@" 2> /dev/null; }
+# Print the URLs of the packages that are not in apt's cache. Fail if apt cannot resolve the packages.
+pending_downloads() { apt_install -qq --print-uris "$@" 2> /dev/null; }
 install_packages() {
   held=$1 sources=$2; shift 2
   prepare_apt
   repair
-  if ! missing=$(lacks "$@") || [ -n "$missing" ]; then
+  if ! missing=$(pending_downloads "$@") || [ -n "$missing" ]; then
     for file in $sources; do update -o Dir::Etc::sourcelist="$file" -o Dir::Etc::sourceparts=- || exit; done
+    # If apt still cannot resolve them, add the newest version of each dependency, which madison lists first.
     # shellcheck disable=SC2046 # one argument for each package
-    lacks "$@" > /dev/null ||
+    pending_downloads "$@" > /dev/null ||
       set -- "$@" $(apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }')
   fi
-  change -q -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@" || exit
+  apt_install -q -o DPkg::Lock::Timeout=300 -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@" || exit
 }

@@ -10,15 +10,17 @@ keys_in() {
 }
 # `key_files` prints the files. Without Signed-By, these are all trusted keyrings that no package owns.
 key_files() {
-  own=$(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p')
-  [ -n "$own" ] || return 0
-  in_apt_sources only "" $own | awk '
+  source_files=$(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p')
+  [ -n "$source_files" ] || return 0
+  # awk prints the values of `Signed-By:` fields, which may span lines, and of `signed-by=` options. The next stages keep
+  # those that are existing files, and add the source files with embedded keys.
+  in_apt_sources only "" $source_files | awk '
     /^#/ { next }
     /^[^ \t]/ { on = tolower($0) ~ /^signed-by:/; if (on) sub(/^[^:]*:/, "") }
     on { print; next }
     match($0, /signed-by=[^] \t]*/) { print substr($0, RSTART + 10, RLENGTH - 10) }' |
     tr -s ', \t\r' '\n' | while read -r file; do case $file in /*) [ ! -f "$file" ] || echo "$file" ;; esac; done |
-    { cat; for file in $own; do case $file in *.sources) [ -z "$(keys_in "$file")" ] || echo "$file" ;; esac; done; } |
+    { cat; for file in $source_files; do case $file in *.sources) [ -z "$(keys_in "$file")" ] || echo "$file" ;; esac; done; } |
     sort -u | grep . && return
   for file in /etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*.gpg /etc/apt/trusted.gpg.d/*.asc; do
     [ ! -f "$file" ] || dpkg-query -S "$file" > /dev/null 2>&1 || echo "$file"

@@ -1,3 +1,4 @@
+# Print the versions that the repository of a minor version offers, and its signing keys.
 # $1 the minor version, such as 1.37; $2 a key for `with_key`, if any
 . ./maintenance/packages/apt/sandbox.sh
 . ./cluster/facts/frame.sh
@@ -5,8 +6,8 @@
 set -u
 make_sandbox "$1"
 with_key "${2:-}"
-sandboxed apt-get update > "$dir/said" 2>&1; rc=$?
-heading update "$rc"; body < "$dir/said"
+sandboxed apt-get update > "$dir/output" 2>&1; rc=$?
+heading update "$rc"; body < "$dir/output"
 heading madison; sandboxed apt-cache madison kubeadm kubelet kubectl 2>/dev/null | body
 heading asked "$1"; in_apt_sources told "$1" $files
 case $known in @@unused*) printf '%s\n' "$known" ;; esac

@@ -8,13 +8,14 @@
 set -u
 make_sandbox "$1"
 version=$2 images=$3; shift 3
-newest() { sandboxed apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }'; }
+newest_dependencies() { sandboxed apt-cache madison cri-tools kubernetes-cni | awk '!known[$1]++ { print $1 "=" $3 }'; }
 sandboxed apt-get update || exit
 mkdir -p /var/cache/apt/archives && cd /var/cache/apt/archives || exit
 # apt's new solver ignores `--ignore-hold`, and pins count for both: see `install.sh`.
 uris() { sandboxed apt-get install -y -qq --print-uris --ignore-hold --allow-change-held-packages "$@" 2> /dev/null; }
 # shellcheck disable=SC2046 # one argument for each package
-fetched=$(uris "$@") || fetched=$(uris "$@" $(newest))
+fetched=$(uris "$@") || fetched=$(uris "$@" $(newest_dependencies))
+# Turn each line `'URL' NAME_VERSION_ARCH.deb …` into `NAME=VERSION`, and keep the dependencies.
 needed=$(echo "$fetched" | sed -n "s/^'[^']*' \([^_ ]*\)_\([^_ ]*\)_[^_ ]*\.deb .*/\1=\2/p" |
   grep -E '^(cri-tools|kubernetes-cni)=')
 sandboxed apt-get download "$@" $needed || exit

@@ -2,6 +2,7 @@
 # directory `$dir`. It uses the host's keys and settings.
 . ./cluster/facts/apt/sources.sh
 . ./cluster/facts/temp_dir.sh
+# Print the name of a source file's copy in the sandbox.
 part() { case $1 in */sources.list) echo main.list ;; *) echo "${1##*/}" ;; esac; }
 make_sandbox() {
   find_apt_sources
@@ -20,6 +21,7 @@ with_key() {
   chmod a+rX "$dir/keys" "$dir/keys/new.gpg"
   trust="-o Dir::Etc::trusted=$dir/keys/new.gpg -o Dir::Etc::trustedparts=$dir/keys"
   for file in "$dir"/parts/*; do
+    # Point each `Signed-By:` field, which may span lines, and each `signed-by=` option to the new key.
     awk -v key="$dir/keys/new.gpg" '
       /^[^ \t#]/ { on = tolower($0) ~ /^signed-by:/; if (on) print "Signed-By: " key }
       !on || /^[ \t\r]*$/ { sub(/signed-by=[^] \t]*/, "signed-by=" key); print }' "$file" > "$dir/part" &&

@@ -16,8 +16,9 @@ installable() {
   mkdir "$dir/all"
   for file in $files; do in_apt_sources all "$1" "$file" > "$dir/all/$(part "$file")"; done
   cp -s /var/lib/apt/lists/*_* "$dir/lists/" 2> /dev/null
-  some="${2%-*}-*"
-  simulated "$some" "" > "$dir/apt" 2>&1 || simulated "$some" "cri-tools kubernetes-cni" > /dev/null 2>&1 ||
+  any_revision="${2%-*}-*"
+  # awk keeps apt's errors, and its indented lists of removed packages and unmet dependencies.
+  simulated "$any_revision" "" > "$dir/apt" 2>&1 || simulated "$any_revision" "cri-tools kubernetes-cni" > /dev/null 2>&1 ||
     echo "[ERROR Packages]: apt cannot install the packages: $(awk '/REMOVED:$|unmet dependencies:$/ { on = 1; print; next }
       /^ / && on { print; next } { on = 0 } /^E: / { print }' "$dir/apt" | tr -s '\n ' ' ')"
 }

@@ -9,8 +9,8 @@ change() (
   set -f
   cached=--cacheonly; ! is_dnf5 || cached=--setopt=cacheonly=metadata  # a key may have to be fetched
   in_turn despite_others -y "$cached" "$@" > /dev/null 2>&1 && exit
-  said=$(in_turn despite_others -y --refresh "$@"); rc=$?
-  echo "$said" | without_credentials; exit "$rc"
+  output=$(in_turn despite_others -y --refresh "$@"); rc=$?
+  echo "$output" | without_credentials; exit "$rc"
 )
 install_packages() {
   shift 2
@@ -22,6 +22,7 @@ install_packages() {
   # An installation that was interrupted may have replaced a binary while rpm's database still has the other version.
   for package; do
     case $package in kube*=*) ;; *) continue ;; esac
+    # A 5 in the third column means that the file's digest differs.
     ! rpm --verify --nodeps --noscripts "${package%%=*}" | grep -q -E '^(..5|missing).*/bin/' ||
       change reinstall "${package%%=*}" || exit
     find "$(dnf_cache)/" -name "$(rpm -q "${package%%=*}").rpm" -delete

@@ -4,8 +4,8 @@
 set -u
 make_sandbox "$1"
 sandboxed only -y repoquery --available --arch="$(uname -m),noarch" \
-  --qf '%{name} | %{version}-%{release} | %{repoid}\n' kubeadm kubelet kubectl > "$dir/offered" 2> "$dir/said"; rc=$?
-heading update "$rc"; [ "$rc" = 0 ] || without_credentials < "$dir/said" | body
+  --qf '%{name} | %{version}-%{release} | %{repoid}\n' kubeadm kubelet kubectl > "$dir/offered" 2> "$dir/errors"; rc=$?
+heading update "$rc"; [ "$rc" = 0 ] || without_credentials < "$dir/errors" | body
 heading madison; grep ' | ' "$dir/offered" | sort -rV | body
 heading asked "$1"; in_dnf_sources told "$1" $files
 case $known in @@unused*) printf '%s\n' "$known" ;; esac

@@ -9,7 +9,7 @@ make_sandbox "$1"
 version=$2 images=$3; shift 3
 umask 022; set -f
 despite_others -y -q --setopt=reposdir="$dir/all" --setopt=keepcache=1 --refresh \
-  install --downloadonly $(rpm_names "$@") > "$dir/said" 2>&1 || { without_credentials < "$dir/said" >&2; exit 1; }
+  install --downloadonly $(rpm_names "$@") > "$dir/output" 2>&1 || { without_credentials < "$dir/output" >&2; exit 1; }
 set +f
 [ "$images" = yes ] || exit 0
 file=$(find "$(dnf_cache)/" -name "kubeadm-$(echo "${version#v}" | tr - '~')-*.rpm" | sort -V | tail -n 1)

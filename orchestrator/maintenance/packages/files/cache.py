@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.packages.files.facts import PROGRAMS
+from orchestrator.maintenance.packages.files.facts import BINARIES
 from orchestrator.paths import user_directory
 
 #: Entries that nothing used for this long are deleted.
@@ -37,7 +37,8 @@ def cached(key: str, fill: Callable[[Path], None]) -> Path:
                 if time.time() - old.stat().st_mtime > KEPT_S:
                     shutil.rmtree(old, ignore_errors=True)
         with tempfile.TemporaryDirectory(dir=root, prefix="part-") as part:
-            (files := Path(part, "files")).mkdir()
+            files = Path(part, "files")
+            files.mkdir()
             fill(files)
             if not entry.is_dir():
                 files.rename(entry)
@@ -47,7 +48,7 @@ def cached(key: str, fill: Callable[[Path], None]) -> Path:
     return entry
 
 
-def unpack(archive: Path, shown: str, into: Path) -> None:
+def unpack(archive: Path, shown_as: str, into: Path) -> None:
     """Unpack the binaries, image archives and `version` files of a tar archive. Links and other files are skipped."""
     remedy = "use a release archive, such as kubernetes-server-linux-amd64.tar.gz"
     size_bytes = 0
@@ -56,13 +57,13 @@ def unpack(archive: Path, shown: str, into: Path) -> None:
             for number, member in enumerate(tar):
                 size_bytes += member.size
                 if size_bytes > MAX_BYTES or number > MAX_FILES:
-                    text = f"{shown} contains more than {MAX_BYTES >> 30} GiB or {MAX_FILES} files"
+                    text = f"{shown_as} contains more than {MAX_BYTES >> 30} GiB or {MAX_FILES} files"
                     raise BadUsage(text, remedy=remedy)
                 path = PurePosixPath(member.name.lstrip("/"))
-                wanted = path.name in (*PROGRAMS, "version") or path.suffix == ".tar"
+                wanted = path.name in (*BINARIES, "version") or path.suffix == ".tar"
                 if wanted and member.isfile() and ".." not in path.parts and (content := tar.extractfile(member)):
                     (into / path).parent.mkdir(parents=True, exist_ok=True)
                     with (into / path).open("wb") as file:
                         shutil.copyfileobj(content, file, 1 << 20)
     except (tarfile.TarError, EOFError, zlib.error) as err:
-        raise BadUsage(f"{shown} is damaged, or is not a tar archive: {err}", remedy=remedy) from err
+        raise BadUsage(f"{shown_as} is damaged, or is not a tar archive: {err}", remedy=remedy) from err

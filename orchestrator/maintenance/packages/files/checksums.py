@@ -21,40 +21,43 @@ def digest(path: Path, algorithm: str = "sha256") -> str:
         return hashlib.file_digest(file, algorithm).hexdigest()
 
 
-def expected_checksum(path: str, read: Callable[[str], bytes | None], shown: str) -> str:
+def expected_checksum(path: str, read: Callable[[str], bytes | None], shown_as: str) -> str:
     """Find the checksum of a file: next to it, or in a list in its directory or above.
 
-    `read` returns a file by a path like `path`, or None. `shown` is the file's name in messages.
+    `read` returns a file by a path like `path`, or None. `shown_as` is the file's name in messages.
     """
-    for name, listed in _places(path):
+    for name, listed_as in _checksum_files(path):
         try:
             text = decode_text(read(name) or b"")
         except UnicodeDecodeError:
             continue
-        if found := listed_checksum(text, listed, alone=not listed):
-            return found
+        if checksum := listed_checksum(text, listed_as, alone=not listed_as):
+            return checksum
     name = path.rpartition("/")[2]
     raise Refused(
-        f"{shown} has no checksum; nothing was changed",
+        f"{shown_as} has no checksum; nothing was changed",
         remedy=f"put the publisher's {name}.sha256 next to it, or a SHA256SUMS that lists it",
     )
 
 
-def _places(path: str) -> Iterator[tuple[str, str]]:
+def _checksum_files(path: str) -> Iterator[tuple[str, str]]:
     """Yield the files that may have the checksum, each with the name that a list would have for `path`."""
-    yield from ((f"{path}.{ending}", "") for ending in ("sha256", "sha512", "sha256sum"))
+    for extension in ("sha256", "sha512", "sha256sum"):
+        yield f"{path}.{extension}", ""  # only for this file, so it needs no name
     parts = path.split("/")
     for depth in reversed(range(len(parts))):
-        yield from (("/".join([*parts[:depth], name]), "/".join(parts[depth:])) for name in _LISTS)
+        relative_path = "/".join(parts[depth:])
+        for name in _LISTS:
+            yield "/".join([*parts[:depth], name]), relative_path
 
 
-def verify(file: Path, expected: str, shown: str) -> str:
+def verify(file: Path, expected: str, shown_as: str) -> str:
     """Return the SHA-256 of a file, or raise if the file does not have the expected SHA-256 or SHA-512."""
     sha256 = digest(file)
     actual = sha256 if len(expected) == len(sha256) else digest(file, "sha512")
     if actual != expected:
         raise Refused(
-            f"{shown} has the wrong checksum: got {actual[:16]}…, expected {expected[:16]}…; nothing was changed",
+            f"{shown_as} has the wrong checksum: got {actual[:16]}…, expected {expected[:16]}…; nothing was changed",
             remedy="download the file and its checksum again",
         )
     return sha256

@@ -11,7 +11,7 @@ from pathlib import Path
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.packages.files import cache, checksums
-from orchestrator.maintenance.packages.files.facts import ETCD, PROGRAMS, architecture_in, architecture_of, version_in
+from orchestrator.maintenance.packages.files.facts import BINARIES, ETCD, architecture_in, architecture_of, version_in
 
 ARCHIVES = (".tar.gz", ".tgz", ".tar.xz", ".tar.bz2")
 
@@ -46,7 +46,7 @@ def read_directory(root: Path, *, trusted: bool = False, label: str = "") -> Ite
             path = Path(directory, name)
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
                 yield from read_archive(path, root)
-            elif (name in PROGRAMS or name.endswith(".tar")) and path.is_file():
+            elif (name in BINARIES or name.endswith(".tar")) and path.is_file():
                 labeled_path = f"{label or root.resolve().name}/{path.relative_to(root)}"
                 yield from _describe(path, root, labeled_path, trusted=trusted)
 

@@ -7,11 +7,11 @@ mkdir "$out/$version"; cd "$out/$version"
 for name in kubeadm kubelet kubectl; do ln -s "$(command -v "$name")" "$name"; done
 containerd > /dev/null 2>&1 &
 n=0
-until ctr --namespace k8s.io images ls -q > "$out/there" 2> /dev/null; do
+until ctr --namespace k8s.io images ls -q > "$out/images" 2> /dev/null; do
   n=$((n + 1)); [ "$n" -lt 300 ] || { echo "the image's containerd did not start" >&2; exit 1; }
   sleep 0.2
 done
-for image in $(kubeadm config images list --kubernetes-version "$version" 2> /dev/null | grep -xF -f "$out/there"); do
+for image in $(kubeadm config images list --kubernetes-version "$version" 2> /dev/null | grep -xF -f "$out/images"); do
   name=${image##*/}
   # The store may lack layers that were unpacked (containerd#5895). Then hosts pull that image.
   ctr --namespace k8s.io images export "${name%:*}.tar" "$image" >&2 || rm -f "${name%:*}.tar"

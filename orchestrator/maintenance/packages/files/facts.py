@@ -10,11 +10,19 @@ from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.kube.versions import Version, parse
 
 ETCD = ("etcd", "etcdctl", "etcdutl")
-PROGRAMS = ("kubeadm", "kubelet", "kubectl", "kube-proxy", *CONTROL_PLANE, *ETCD)
+BINARIES = ("kubeadm", "kubelet", "kubectl", "kube-proxy", *CONTROL_PLANE, *ETCD)
 #: Source: elf(5), `e_machine`; the names are Go's.
 _MACHINES = {62: "amd64", 183: "arm64", 21: "ppc64le", 22: "s390x"}
+#: A version such as `v1.37.2` or `1.38.0-rc.1`, but not a part of an IP address.
 _VERSION = re.compile(r"(?<![\d.])v?(\d+\.\d+\.\d+(?:-(?:alpha|beta|rc)\.\d+)?)(?!\.?\d)")
-_ARCHITECTURE = re.compile(rf"(?<![a-z])({'|'.join(_MACHINES.values())})(?![a-z0-9])")
+_ANY_ARCHITECTURE = "|".join(_MACHINES.values())
+_ARCHITECTURE = re.compile(rf"(?<![a-z])({_ANY_ARCHITECTURE})(?![a-z0-9])")
+#: The `-amd64` in `kube-proxy-amd64:v1.37.2`.
+_ARCHITECTURE_BEFORE_TAG = re.compile(rf"-(?:{_ANY_ARCHITECTURE})(?=:[^:/]*$)")
+#: A SHA-512 or a SHA-256.
+_CHECKSUM = re.compile(r"(?<![0-9a-z])([0-9a-f]{128}|[0-9a-f]{64})(?![0-9a-z])", re.IGNORECASE)
+#: `SHA256 (PATH) =`. The group is the path.
+_TAGGED_PATH = re.compile(r"^SHA\d+ ?\((.*)\) ?=$", re.IGNORECASE)
 
 
 class ProgramFile(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -37,7 +45,7 @@ class ImageArchive(msgspec.Struct, frozen=True):
     @property
     def names(self) -> frozenset[str]:
         """The names that the images get on a host: without the architecture, as `import_image.sh` tags them."""
-        return frozenset(re.sub(rf"-(?:{'|'.join(_MACHINES.values())})(:[^:/]*)$", r"\1", n) for n in self.images)
+        return frozenset(_ARCHITECTURE_BEFORE_TAG.sub("", name) for name in self.images)
 
     @property
     def for_workers(self) -> bool:
@@ -45,10 +53,14 @@ class ImageArchive(msgspec.Struct, frozen=True):
         return any(name.rpartition("/")[2].partition(":")[0] not in ("etcd", *CONTROL_PLANE) for name in self.names)
 
 
-def version_in(path: str, program: str) -> Version | None:
+def version_in(path: str, binary: str) -> Version | None:
     """Return the last version in a path that the binary can have: 1.x for Kubernetes, others for etcd."""
-    found = [v for text in _VERSION.findall(path) if (v := parse(text)) and (v.major == 1) != (program in ETCD)]
-    return found[-1] if found else None
+    versions = [parse(text) for text in _VERSION.findall(path)]
+    for version in filter(None, reversed(versions)):
+        is_etcd_version = version.major != 1
+        if is_etcd_version == (binary in ETCD):
+            return version
+    return None
 
 
 def qualified_image(name: str) -> str:
@@ -56,28 +68,32 @@ def qualified_image(name: str) -> str:
     first, slash, _ = name.partition("/")
     if not slash:
         return f"docker.io/library/{name}"
-    return name if first == "localhost" or {".", ":"} & set(first) else f"docker.io/{name}"
+    has_registry = first == "localhost" or "." in first or ":" in first
+    return name if has_registry else f"docker.io/{name}"
 
 
 def architecture_in(path: str) -> str:
     """Return the last architecture in a path, or ""."""
-    found: list[str] = ["", *_ARCHITECTURE.findall(path)]
-    return found[-1]
+    architectures: list[str] = _ARCHITECTURE.findall(path)
+    return architectures[-1] if architectures else ""
 
 
 def architecture_of(header: bytes) -> str:
     """Return the architecture of a Linux binary from its first 20 bytes; "" for any other file."""
     if header[:4] != b"\x7fELF":
         return ""
-    return _MACHINES.get(int.from_bytes(header[18:20], "big" if header[5:6] == b"\x02" else "little"), "another")
+    is_big_endian = header[5:6] == b"\x02"  # `EI_DATA`
+    e_machine = int.from_bytes(header[18:20], "big" if is_big_endian else "little")
+    return _MACHINES.get(e_machine, "another")
 
 
 def listed_checksum(text: str, path: str, *, alone: bool) -> str:
     """Return the SHA-256 or SHA-512 of `path` in a file of checksums, or "". `alone`: it is only for `path`."""
     # Source: sha256sum(1): `SUM  PATH`, `SUM *PATH`, and with --tag `SHA256 (PATH) = SUM`. dl.k8s.io has only the sum.
     for line in text.splitlines():
-        if match := re.search(r"(?<![0-9a-z])([0-9a-f]{128}|[0-9a-f]{64})(?![0-9a-z])", line, re.IGNORECASE):
-            rest = re.sub(r"^SHA\d+ ?\((.*)\) ?=$", r"\1", line.replace(match[0], "", 1).strip(), flags=re.IGNORECASE)
-            if alone or rest.removeprefix("*").replace("\\", "/").removeprefix("./") == path:
+        if match := _CHECKSUM.search(line):
+            rest = line.replace(match[0], "", 1).strip()
+            listed_path = _TAGGED_PATH.sub(r"\1", rest).removeprefix("*").replace("\\", "/").removeprefix("./")
+            if alone or listed_path == path:
                 return match[0].lower()
     return ""

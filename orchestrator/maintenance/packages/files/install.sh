@@ -5,6 +5,7 @@ hold_again() { :; }
 install_packages() {
   shift 2
   for wanted; do
+    # `kubelet=1.38.0~rc.1-*` has the version `1.38.0-rc.1`.
     version=$(echo "${wanted#*=}" | sed 's/-\*$//; s/~/-/')
     switch_program "$(place_of "${wanted%%=*}")" "v$version" || exit
   done

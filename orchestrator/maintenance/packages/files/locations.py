@@ -25,7 +25,7 @@ class ReleaseFiles:
 
     def __init__(self, locations: Sequence[str], say: Callable[[str], None]) -> None:
         self.shown = ", ".join(locations)
-        self._found: list[FoundFile] = []
+        self._files: list[FoundFile] = []
         self._mirrors: list[mirror.Mirror] = []
         self._node_images: dict[str, set[str]] = {}  # image -> the architectures that were read, or tried
         self._say = say
@@ -40,19 +40,19 @@ class ReleaseFiles:
         path = Path(location).expanduser().absolute()
         if location.startswith("image:"):
             image = location.removeprefix("image:")
-            found = read_node_image(image, say)
-            self._found += found
-            self._node_images[image] = {file.architecture for file in found}
+            files = read_node_image(image, say)
+            self._files += files
+            self._node_images[image] = {file.architecture for file in files}
         elif location.lower().startswith(("http://", "https://")):
             server, _, name = location.rpartition("/")
             if name.endswith(ARCHIVES):
-                self._found += mirror.Mirror(server, say).archive(name)
+                self._files += mirror.Mirror(server, say).archive(name)
             else:
                 self._mirrors.append(mirror.Mirror(location, say))
         elif location and path.is_dir():
-            self._found += read_directory(path)
+            self._files += read_directory(path)
         elif path.is_file():
-            self._found += read_archive(path, path.parent)
+            self._files += read_archive(path, path.parent)
         else:
             raise BadUsage(f'invalid --files "{location}": no such file or directory', remedy=f"use {FORMS}")
 
@@ -64,16 +64,22 @@ class ReleaseFiles:
         """
         asked = list(wanted)
         exact = [parse(text) for text in asked if text.count(".") > 1]
-        found = [v for file in self._found if file.name == name for v in ([file.version] if file.version else exact)]
-        found += [server.version(text) for server in self._mirrors for text in asked if name not in ETCD]
-        return frozenset(version for version in found if version)
+        versions = [file.version for file in self._files if file.name == name]
+        if None in versions:
+            versions += exact
+        if name not in ETCD:
+            for server in self._mirrors:
+                versions += [server.version(text) for text in asked]
+        return frozenset(filter(None, versions))
 
     def program(self, name: str, version: Version, architecture: str) -> ProgramFile:
         """Return a verified binary."""
         self._read_node_images(architecture)
-        fitting = [f for f in self._found if (f.name, f.architecture) == (name, architecture)]
-        file = next((f for wanted in (version, None) for f in fitting if f.version == wanted), None)
-        if file := file or self._from_mirror(name, version, architecture):
+        binaries = [file for file in self._files if file.name == name and file.architecture == architecture]
+        candidates = [file for file in binaries if file.version == version]
+        candidates += [file for file in binaries if file.version is None]
+        file = candidates[0] if candidates else self._from_mirror(name, version, architecture)
+        if file:
             return ProgramFile(name, str(version), str(file.path), self._verified(file))
         raise Refused(
             f"{self.shown} does not contain {name} {version} for linux/{architecture}; nothing was changed",
@@ -83,11 +89,15 @@ class ReleaseFiles:
     def images(self, version: Version, architecture: str) -> tuple[ImageArchive, ...]:
         """Return the verified image archives of a Kubernetes version, and those without a version."""
         self._read_node_images(architecture)
-        files = [f for f in self._found if not f.name and f.version in (version, None)]
+        files = [file for file in self._files if not file.name and file.version in (version, None)]
         files = [file for file in files if file.architecture in (architecture, "")]
-        files += [f for name in mirror.IMAGES if (f := self._from_mirror(f"{name}.tar", version, architecture))]
-        named = [(file, names) for file in files if (names := self._image_names(file.path))]
-        return tuple(ImageArchive(names, str(file.path), self._verified(file)) for file, names in named)
+        for name in mirror.IMAGES:
+            if downloaded := self._from_mirror(f"{name}.tar", version, architecture):
+                files.append(downloaded)
+        archives = [file for file in files if self._image_names(file.path)]
+        return tuple(
+            ImageArchive(self._image_names(file.path), str(file.path), self._verified(file)) for file in archives
+        )
 
     def images_of_node(self, version: Version, architecture: str, *, control_plane: bool) -> tuple[ImageArchive, ...]:
         """Return the image archives that a control plane node or a worker needs."""
@@ -96,15 +106,18 @@ class ReleaseFiles:
     def _read_node_images(self, architecture: str) -> None:
         """Read the node images again for a host's architecture, unless some location has its binaries already."""
         with self._mutex:
-            if any(file.name == "kubelet" and file.architecture == architecture for file in self._found):
+            if any(file.name == "kubelet" and file.architecture == architecture for file in self._files):
                 return
-            for image, read in self._node_images.items():
-                if architecture not in read:
-                    self._found += read_node_image(image, self._say, architecture)
-                    read.add(architecture)
+            for image, architectures in self._node_images.items():
+                if architecture not in architectures:
+                    self._files += read_node_image(image, self._say, architecture)
+                    architectures.add(architecture)
 
     def _from_mirror(self, name: str, version: Version, architecture: str) -> FoundFile | None:
-        return next((f for server in self._mirrors if (f := self._download(server, name, version, architecture))), None)
+        for server in self._mirrors:
+            if file := self._download(server, name, version, architecture):
+                return file
+        return None
 
 
 def _image_names(path: Path) -> tuple[str, ...]:

@@ -34,7 +34,8 @@ class Mirror:
         if "@" in urlsplit(url).netloc:
             remedy = "put the user name and password in ~/.netrc"
             raise BadUsage("the --files URL contains credentials, which other local users can see", remedy=remedy)
-        self.url, self._say = url.rstrip("/"), say
+        self.url = url.rstrip("/")
+        self._say = say
         self._read = cache(self._read_uncached)
 
     def version(self, wanted: str) -> Version | None:
@@ -51,59 +52,60 @@ class Mirror:
         if not self._has(path):
             return None
         directory = self._fetch(path, lambda file, into: file.rename(into / name))
-        return FoundFile("" if name.endswith(".tar") else name, version, architecture, directory / name, None)
+        return FoundFile("" if name.endswith(".tar") else name, version, architecture, directory / name, root=None)
 
     def archive(self, name: str) -> Iterator[FoundFile]:
         """Download a tar archive, and find what is in it."""
-        shown = f"{self.url}/{name}"
+        file_url = f"{self.url}/{name}"
         if not self._has(name):
-            raise Refused(f"{shown} was not found", remedy="check the URL")
-        directory = self._fetch(name, lambda file, into: unpack(file, shown, into))
-        return read_directory(directory, trusted=True, label=unquote(urlsplit(shown).path))
+            raise Refused(f"{file_url} was not found", remedy="check the URL")
+        directory = self._fetch(name, lambda file, into: unpack(file, file_url, into))
+        return read_directory(directory, trusted=True, label=unquote(urlsplit(file_url).path))
 
-    def _fetch(self, path: str, keep: Callable[[Path, Path], object]) -> Path:
-        shown = f"{self.url}/{path}"
-        expected = checksums.expected_checksum(path, self._read, shown)
+    def _fetch(self, path: str, store: Callable[[Path, Path], object]) -> Path:
+        """Download and verify a file, and return its cache directory. `store(file, directory)` fills that."""
+        file_url = f"{self.url}/{path}"
+        expected = checksums.expected_checksum(path, self._read, file_url)
 
         def fill(into: Path) -> None:
-            self._say(f"Downloading {shown}")
+            self._say(f"Downloading {file_url}")
             file = into.with_name("download")
             with file.open("wb") as output:
-                self._get("GET", path, MAX_BYTES, output.write)
-            checksums.verify(file, expected, shown)
-            keep(file, into)
+                self._request("GET", path, MAX_BYTES, output.write)
+            checksums.verify(file, expected, file_url)
+            store(file, into)
 
         return cached(expected, fill)
 
     def _has(self, path: str) -> bool:
-        return self._get("HEAD", path, 0, len)
+        return self._request("HEAD", path, max_bytes=0, write=lambda _chunk: None)
 
     def _read_uncached(self, path: str) -> bytes | None:
         content = bytearray()
-        return bytes(content) if self._get("GET", path, checksums.MAX_BYTES, content.extend) else None
+        return bytes(content) if self._request("GET", path, checksums.MAX_BYTES, content.extend) else None
 
-    def _get(self, method: str, path: str, max_bytes: int, write: Callable[[bytes], object]) -> bool:
+    def _request(self, method: str, path: str, max_bytes: int, write: Callable[[bytes], object]) -> bool:
         """Send a request. Return False if the file does not exist."""
-        url = shown = f"{self.url}/{path}"
+        url = file_url = f"{self.url}/{path}"
         try:
             for _ in range(_REDIRECTS):
                 with web.connections(url) as pool:
                     request = partial(pool.request, timeout=_TIMEOUT, retries=_RETRIES, redirect=False)
-                    answer = request(method, url, headers=web.login(url), preload_content=False, decode_content=False)
-                    if location := answer.get_redirect_location():
+                    response = request(method, url, headers=web.login(url), preload_content=False, decode_content=False)
+                    if location := response.get_redirect_location():
                         url = urljoin(url, location)
                         continue
                     # Source: Amazon S3, GetObject: without the right to list, a missing file is 403.
-                    if answer.status in (403, 404):
+                    if response.status in (403, 404):
                         return False
-                    if answer.status != 200:
-                        raise Refused(f"{shown}: {answer.status} {answer.reason}", remedy=web.REMEDY)
-                    for piece in answer.stream(1 << 20, decode_content=False):
-                        max_bytes -= len(piece)
+                    if response.status != 200:
+                        raise Refused(f"{file_url}: {response.status} {response.reason}", remedy=web.REMEDY)
+                    for chunk in response.stream(1 << 20, decode_content=False):
+                        max_bytes -= len(chunk)
                         if max_bytes < 0:
-                            raise Refused(f"{shown} is too large", remedy="check the URL")
-                        write(piece)
+                            raise Refused(f"{file_url} is too large", remedy="check the URL")
+                        write(chunk)
                     return True
         except urllib3.exceptions.HTTPError as err:
-            raise Refused(f"cannot download {shown}: {getattr(err, 'reason', err)}", remedy=web.REMEDY) from err
-        raise Refused(f"{shown} redirects more than {_REDIRECTS} times", remedy="check the URL")
+            raise Refused(f"cannot download {file_url}: {getattr(err, 'reason', err)}", remedy=web.REMEDY) from err
+        raise Refused(f"{file_url} redirects more than {_REDIRECTS} times", remedy="check the URL")

@@ -41,27 +41,29 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     if shutil.which(engine) is None:
         raise BadUsage(f"--files image:… needs {engine} on this machine", remedy="install it, or pass a directory")
 
-    def run(*words: str, what: str = "", **how: Any) -> str:
-        how.setdefault("stdout", subprocess.PIPE)
-        done = child_process.run([engine, *words], stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, **how)
-        if done.returncode and what:
-            said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    def run(*args: str, failure: str = "", **options: Any) -> str:
+        """Return the engine's output. If it fails, raise with the text `failure`; without one, return ""."""
+        options.setdefault("stdout", subprocess.PIPE)
+        result = child_process.run([engine, *args], stderr=subprocess.PIPE, stdin=subprocess.DEVNULL, **options)
+        if result.returncode and failure:
+            reason = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
             remedy = "kind's release notes list the available node images"
             if architecture:
                 remedy = "use the release's binaries instead: --files https://dl.k8s.io/release"
-            raise Refused(f"{image} {what}: {said}", remedy=remedy)
-        return "" if done.returncode else str((done.stdout or b"").decode().strip())
+            raise Refused(f"{image} {failure}: {reason}", remedy=remedy)
+        return "" if result.returncode else str((result.stdout or b"").decode().strip())
 
     inspect = ("image", "inspect", "--format={{.Id}}")
     platform = [f"--platform=linux/{architecture}"] if architecture else []
-    identity = present = run(*inspect, image)
-    if platform or not present:
+    local_id = run(*inspect, image)
+    image_id = local_id
+    if platform or not local_id:
         say(f"Pulling {image} for {architecture}" if architecture else f"Pulling {image}")
         name = qualified_image(image)  # podman has no default registry
-        run("pull", "--quiet", *platform, name, what="cannot be pulled")
-        identity = run(*inspect, name, what="cannot be read")
-        if present and present != identity:
-            run("tag", present, name)  # the pull has moved the tag, and kind needs this machine's architecture
+        run("pull", "--quiet", *platform, name, failure="cannot be pulled")
+        image_id = run(*inspect, name, failure="cannot be read")
+        if local_id and local_id != image_id:
+            run("tag", local_id, name)  # the pull has moved the tag, and kind needs this machine's architecture
 
     def fill(into: Path) -> None:
         say(f"Copying binaries and images from {image}")
@@ -69,12 +71,12 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
         with archive.open("wb") as output:
             # The engine would also write the archive to its log.
             flags = ("--rm", "--log-driver=none", "--network=none", "--entrypoint=sh", *platform)
-            what = f"cannot run as {architecture} on this machine" if architecture else "is not a kind node image"
-            run("run", *flags, identity, "-c", _EXPORT, what=what, stdout=output)
+            failure = f"cannot run as {architecture} on this machine" if architecture else "is not a kind node image"
+            run("run", *flags, image_id, "-c", _EXPORT, failure=failure, stdout=output)
         unpack(archive, image, into)
 
     # With containerd's image store, all architectures of an image have one ID.
-    key = hashlib.sha256(f"{identity} {architecture}".encode()).hexdigest() if architecture else identity
-    found = list(read_directory(cached(key, fill), trusted=True, label="."))
-    actual = next((file.architecture for file in found if file.name), "")
-    return [replace(file, architecture=actual) for file in found]  # the image archives do not show theirs
+    key = hashlib.sha256(f"{image_id} {architecture}".encode()).hexdigest() if architecture else image_id
+    files = list(read_directory(cached(key, fill), trusted=True, label="."))
+    actual = next((file.architecture for file in files if file.name), "")
+    return [replace(file, architecture=actual) for file in files]  # the image archives do not show theirs

@@ -7,15 +7,15 @@ switch_program() (
   new=$(kept_at "$1" "$2") old=$(version_of "$1")
   [ "$old" != "$2" ] || exit 0
   [ -f "$new" ] || { echo "${1##*/} $2 is not on this host: $new is missing" >&2; exit 1; }
-  same() { ln -f -- "$(readlink -f -- "$1")" "$2" 2> /dev/null || cp -fp -- "$1" "$2"; }
+  link_or_copy() { ln -f -- "$(readlink -f -- "$1")" "$2" 2> /dev/null || cp -fp -- "$1" "$2"; }
   if [ -n "$old" ]; then
     kept=$(kept_at "$1" "$old")
-    mkdir -p -m 755 -- "${kept%/*}" && rm -f -- "$kept.new" "$kept" && same "$1" "$kept.new" && sync -d -- "$kept.new" &&
+    mkdir -p -m 755 -- "${kept%/*}" && rm -f -- "$kept.new" "$kept" && link_or_copy "$1" "$kept.new" && sync -d -- "$kept.new" &&
       mv -f -- "$kept.new" "$kept" || exit
     # A service may run as another user than root.
     chown --reference="$kept" -- "$new" && chmod --reference="$kept" -- "$new" || exit
   fi
-  rm -f -- "$new.new" && same "$new" "$new.new" && mv -f -- "$new.new" "$1" && sync -d -- "${1%/*}" || exit
+  rm -f -- "$new.new" && link_or_copy "$new" "$new.new" && mv -f -- "$new.new" "$1" && sync -d -- "${1%/*}" || exit
   if command -v restorecon > /dev/null; then restorecon -- "$1"; fi
   for other in "${1%/*}"/.orchestrator/*/"${1##*/}"; do
     case $other in "$new" | "${kept:-}") ;; *) rm -f -- "$other"; rmdir -- "${other%/*}" 2> /dev/null ;; esac
