@@ -1,7 +1,7 @@
 """systemd services, as hosts report them and as plans store them."""
 
 from orchestrator.cluster.facts.services import SystemdService
-from orchestrator.commands.upgrade.services.facts import HostProgram, HostService
+from orchestrator.commands.upgrade.services.facts import HostBinary, HostService
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
 
@@ -30,7 +30,7 @@ def placed(host, component, version="", *, kept=(), program=None, tools=None, **
     at, path = parse(version or ("3.5.26" if component == "etcd" else "1.33.4")), f"/bin/{component}"
     known = {"installed": at, "running": at, "pid": 7, "flags": {"name": host}, "state": "inactive (dead)"} | facts
     known.setdefault("next_flags", known["flags"])
-    there = HostProgram(path, at, tuple(map(parse, kept)), **(program or {}))
+    there = HostBinary(path, at, tuple(map(parse, kept)), **(program or {}))
     return HostService(host, SystemdService(component, f"{component}.service", path, **known), there, tools or {})
 
 

@@ -5,7 +5,7 @@ import hashlib
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, KUBELET_DIRECTORY
 from orchestrator.cluster.facts.kubeadm import STATIC
 from orchestrator.cluster.facts.services import SERVICES
-from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, PROGRAMS
+from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, READ_BINARIES
 from orchestrator.commands.upgrade.services.steps import SWITCH
 from orchestrator.maintenance.packages.staging_steps import MAKE_DIRECTORY, STAGED
 from tests.fakes.services import section, service_answer
@@ -44,7 +44,9 @@ class UnitsOnHost(HostPart):
         return {
             SERVICES: self._describe,
             HOST_MANIFESTS: self._print_manifests,
-            PROGRAMS: lambda *words: "".join(section("program", w, text=f"path={w}") for w in words if w[:1] == "/"),
+            READ_BINARIES: lambda *words: "".join(
+                section("program", w, text=f"path={w}") for w in words if w[:1] == "/"
+            ),
             CHECK_FLAGS: lambda component, *_, stdin=None: self.rejected_flags.get(component, ""),
             STAGED: self._describe_staged,
         }

@@ -27,7 +27,7 @@ from orchestrator.maintenance.rolling.provisioning import check as check_machine
 from orchestrator.operations import App
 
 #: kubeadm needs at least a minute on a control plane node, so a shorter limit must be a typo.
-SHORTEST_KUBEADM_S = 60.0
+MIN_KUBEADM_TIMEOUT_S = 60.0
 
 
 def upgrade_options(
@@ -68,14 +68,15 @@ def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) ->
 
 
 def _node_names(values: list[str]) -> tuple[str, ...]:
-    names = (name.strip().removeprefix("node/") for value in values for name in value.split(","))
+    """Split comma-separated names, and drop `node/` prefixes, empty names and duplicates."""
+    names = (name.strip().removeprefix("node/") for name in ",".join(values).split(","))
     return tuple(dict.fromkeys(name for name in names if name))
 
 
 def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:
     """Validate the flags and convert them to options, without contacting the cluster."""
     accept = accepted_checks(flags.accept)
-    if "" in accepted_subjects(flags.accept, AT_RISK):
+    if "" in accepted_subjects(flags.accept, AT_RISK):  # accepted for all workloads, not only for named ones
         accept += (AT_RISK,)
     if "all" in (name.lower() for name in accept):
         text = 'invalid --accept "all": each check must be accepted by name'
@@ -84,7 +85,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
     machines = read_machines(machine_flags, flags.hook_timeout)
     check_machines(machines, flags.strategy)
     kubeadm_timeout_s = duration(flags.kubeadm_timeout, "--kubeadm-timeout")
-    if kubeadm_timeout_s < SHORTEST_KUBEADM_S:
+    if kubeadm_timeout_s < MIN_KUBEADM_TIMEOUT_S:
         text = f'--kubeadm-timeout "{flags.kubeadm_timeout}" is too short: kubeadm needs several minutes'
         raise BadUsage(text, remedy="use 5m or more, or the default of 30m")
     return UpgradeOptions(
@@ -109,14 +110,14 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         kubeadm_timeout_s=kubeadm_timeout_s,
         renews=flags.certificate_renewal,
         close_connections=flags.close_connections,
-        hosts=_hosts(flags),
+        hosts=_host_options(flags),
         hooks=read_hooks(flags),
         settings=roll_settings(),
         machines=machines,
     )
 
 
-def _hosts(flags: UpgradeFlags) -> HostOptions | None:
+def _host_options(flags: UpgradeFlags) -> HostOptions | None:
     if not flags.os_packages and flags.reboot in (None, RebootPolicy.NEVER):
         return None
     selection = select(flags.os_packages) if flags.os_packages else None

@@ -90,13 +90,18 @@ def plan(
     if try_data:
         prepared = with_tried_data(app, prepared, options.accept, say, fetch=True)
         prepared = with_checked_flags(app.reader, prepared, options.accept)
-    took = durations(runs.durations("upgrade"))
+    past_durations = durations(runs.durations("upgrade"))
     text = summary.plan_screen(
-        prepared, took, app.cluster_label, _apply_command(prepared, options), app.clock.wall(), verbose=common.verbose
+        prepared,
+        past_durations,
+        app.cluster_label,
+        _apply_command(prepared, options),
+        app.clock.wall(),
+        verbose=common.verbose,
     )
     if common.output.for_people:
         say("")
-    show(common.output, report.document(prepared, took), text)
+    show(common.output, report.document(prepared, past_durations), text)
     if prepared.unaccepted:
         if hint := _resume_hint(app):
             say(hint)
@@ -106,10 +111,10 @@ def plan(
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
     typed = typed_arguments()
-    words = [word for argument in typed if argument.option not in DISPLAY for word in argument.words]
+    args = [word for argument in typed if argument.option not in DISPLAY for word in argument.words]
     if prepared.hops and not options.to:
-        words += ["--to", str(prepared.hops[-1].to).removeprefix("v")]
-    return suggest.orchestrator("upgrade apply", *words)
+        args += ["--to", str(prepared.hops[-1].to).removeprefix("v")]
+    return suggest.orchestrator("upgrade apply", *args)
 
 
 @command(
@@ -187,7 +192,8 @@ def _upgrade(
 ) -> None:
     """Run the preflight checks, ask for confirmation, and upgrade."""
     log = discard if app.settings.quiet else say
-    verbose, dry_run = app.settings.verbose, app.settings.dry_run is not DryRun.NONE
+    verbose = app.settings.verbose
+    dry_run = app.settings.dry_run is not DryRun.NONE
     prepared = upgrades.prepare(app, options, log, _confirm_key if attended() else None)
     for line in summary.trial_status(prepared, app.clock.wall()):
         log(line)
@@ -204,8 +210,8 @@ def _upgrade(
         log(summary.nothing_to_do(prepared))
         overview = ""
     else:
-        took = durations(runs.durations("upgrade"))
-        overview = f"\n{summary.confirmation(prepared, took, app.cluster_label, verbose=verbose)}\n"
+        past_durations = durations(runs.durations("upgrade"))
+        overview = f"\n{summary.confirmation(prepared, past_durations, app.cluster_label, verbose=verbose)}\n"
     if overview and dry_run:
         log(overview)
     stored = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
@@ -217,7 +223,8 @@ def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
     why, remedy = refusal(prepared.unaccepted)
     flags = accept_flags(prepared.unaccepted)
     if prepared.loses_edits:
-        remedy, flags = "to keep the edits, upgrade with this command:", (KEEP_EDITS,)
+        remedy = "to keep the edits, upgrade with this command:"
+        flags = (KEEP_EDITS,)
     elif flags:
         remedy = "fix the problems above, or upgrade anyway with this command:"
     if hint := _resume_hint(app):

@@ -69,12 +69,14 @@ def prepare(
 
     say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
-    found = services.recognise(app, survey, with_files=bool(options.files))
+    cluster_services = services.discover_services(app, survey, with_files=bool(options.files))
     inputs = UpgradeInputs(
-        app=app, survey=survey, services=found, host_findings=host_findings, log=say, confirm_key=confirm_key
+        app=app, survey=survey, services=cluster_services, host_findings=host_findings, log=say, confirm_key=confirm_key
     )
-    resolved = replace(options, nodes=(*selection, *_other_hosts(options, node_names, found)), safeguards=safeguards)
-    if found.of(API_SERVER):
+    resolved = replace(
+        options, nodes=(*selection, *_other_hosts(options, node_names, cluster_services)), safeguards=safeguards
+    )
+    if cluster_services.of(API_SERVER):
         return _prepare_services(inputs, resolved)
     return prepare_kubeadm(inputs, resolved, selected)
 
@@ -96,11 +98,15 @@ def _select_nodes(options: UpgradeOptions, known: Sequence[str], control_planes:
     return tuple(dict.fromkeys(nodes))
 
 
-def _other_hosts(options: UpgradeOptions, nodes: tuple[str, ...], found: ClusterServices) -> list[str]:
+def _other_hosts(options: UpgradeOptions, nodes: tuple[str, ...], cluster_services: ClusterServices) -> list[str]:
     """Check the names of `--skip-node`. If it is the only selection, return the remaining hosts that are not nodes."""
     if not options.skipped:
         return []
-    hosts = (*found.hosts, *found.unreached) if found.of(API_SERVER) else tuple(found.of(ETCD))
+    hosts = (
+        (*cluster_services.hosts, *cluster_services.unreached)
+        if cluster_services.of(API_SERVER)
+        else tuple(cluster_services.of(ETCD))
+    )
     others = [name for name in dict.fromkeys(hosts) if name not in nodes]
     select_hosts((*nodes, *others), options.skipped)
     return [] if options.nodes else [name for name in others if name not in options.skipped]

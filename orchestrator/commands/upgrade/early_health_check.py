@@ -30,13 +30,15 @@ def find_failing_checks(
     reader: ClusterReader, clock: Clock, control_planes: Sequence[str]
 ) -> dict[str, tuple[str, ...]]:
     """Return the checks that keep failing, by control plane node; cluster-wide ones are under `CLUSTER`."""
-    leases, end = LeaseAge(clock), clock.now() + RETRY_TIMEOUT_S
+    lease_ages = LeaseAge(clock)
+    deadline = clock.now() + RETRY_TIMEOUT_S
     while True:
         outcomes = attempt_all(control_planes, partial(_node_problems, reader))
-        found = {each.item: each.value or () for each in outcomes}  # other checks report an unreachable host
-        found[CLUSTER] = _leader_problems(reader, leases)
-        failing = {where: problems for where, problems in found.items() if problems}
-        if not failing or clock.now() >= end:
+        # Other checks report an unreachable host.
+        problems_by_node = {outcome.item: outcome.value or () for outcome in outcomes}
+        problems_by_node[CLUSTER] = _leader_problems(reader, lease_ages)
+        failing = {where: problems for where, problems in problems_by_node.items() if problems}
+        if not failing or clock.now() >= deadline:
             return failing
         clock.sleep(PAUSE_S)
 
@@ -44,15 +46,18 @@ def find_failing_checks(
 def _node_problems(reader: ClusterReader, node: str) -> tuple[str, ...]:
     host = host_facts(reader, node)
     problems = [f"{name} is not running" for name in STATIC if name in host.manifests and name not in host.components]
-    if endpoint := parse_endpoint(reader.ask(node, queries.ENDPOINT, "0")):
-        problems.append(f"this node cannot reach the control plane endpoint: {endpoint}")
+    if error := parse_endpoint(reader.ask(node, queries.ENDPOINT, "0")):
+        problems.append(f"this node cannot reach the control plane endpoint: {error}")
     return tuple(problems)
 
 
-def _leader_problems(reader: ClusterReader, leases: LeaseAge) -> tuple[str, ...]:
+def _leader_problems(reader: ClusterReader, lease_ages: LeaseAge) -> tuple[str, ...]:
     try:
-        held = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
+        leases = {name: reader.leader_lease(name) for name in LEADERS}
     except OrchestratorError as err:
         return (f"cannot read the leader election Leases: {err}",)
-    stale = [name for name, lease in held.items() if leases.age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S]
-    return tuple(f"{name} has no leader" for name in stale)
+    problems = []
+    for name, lease in leases.items():
+        if lease and lease_ages.age_s(name, lease, LEADER_LEASE_S) > LEADER_LEASE_S:
+            problems.append(f"{name} has no leader")
+    return tuple(problems)

@@ -30,7 +30,7 @@ _IMAGE_REPOSITORY = "registry.k8s.io"
 class _ComparedNode:
     """The edits of a node. A control plane node also has what the comparison of the addons needs."""
 
-    found: FoundEdits
+    edits: FoundEdits
     kubeadm: queries.Kubeadm | None = None
     patches: PatchFiles = field(default_factory=dict)
 
@@ -42,37 +42,38 @@ def read_edits(
     kubelet = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
     nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet or "", patches))
-    found = ClusterEdits({name: node.found for name, node in nodes.items()}, kubelets_compared=kubelet is not None)
-    usable = [node.kubeadm for node in nodes.values() if node.kubeadm and not node.found.problem]
+    edits = ClusterEdits({name: node.edits for name, node in nodes.items()}, kubelets_compared=kubelet is not None)
+    usable = [node.kubeadm for node in nodes.values() if node.kubeadm and not node.edits.problem]
     if not usable:
-        return found
+        return edits
     kubeadm = min(usable, key=lambda each: by_name[each.node].kubeadm or ())  # the closest to the addons' version
-    host, own = by_name[kubeadm.node], nodes[kubeadm.node].patches
+    host = by_name[kubeadm.node]
+    user_patches = nodes[kubeadm.node].patches
     skips_disabled = all(hop.to.line >= _SKIPS_DISABLED_SINCE for hop in path)
     try:
-        return _with_addons(found, kubeadm, host, configuration, own, skips_disabled=skips_disabled)
+        return _with_addons(edits, kubeadm, host, configuration, user_patches, skips_disabled=skips_disabled)
     except (FactUnreadable, HostError) as err:
-        return replace(found, addons=FoundEdits(problem=str(err)))
+        return replace(edits, addons=FoundEdits(problem=str(err)))
 
 
 def _compare_node(reader: ClusterReader, host: HostFacts, kubelet: str, patches: str) -> _ComparedNode:
     try:
         files = queries.read_files(reader, host.node, patches)
-        found = survey.compare_kubelet(files, kubelet)
+        edits = survey.compare_kubelet(files, kubelet)
         if not host.control_plane:
-            return _ComparedNode(found)
+            return _ComparedNode(edits)
         if host.kubeadm is None or (host.server and host.kubeadm.line < host.server.line):
             problem = f"kubeadm is {host.kubeadm or 'not installed'}, but the API server is {host.server}"
             remedy = f"install kubeadm {host.server} on {host.node}"
-            return _ComparedNode(found | FoundEdits(problem=problem, remedy=remedy))
+            return _ComparedNode(edits | FoundEdits(problem=problem, remedy=remedy))
         kubeadm = survey.kubeadm_of(reader, host.node, str(host.kubeadm), files)
-        return _ComparedNode(survey.compare_static_pods(kubeadm, files) | found, kubeadm, files.patches)
+        return _ComparedNode(survey.compare_static_pods(kubeadm, files) | edits, kubeadm, files.patches)
     except (FactUnreadable, HostError) as err:
         return _ComparedNode(FoundEdits(problem=str(err), remedy=err.remedy))
 
 
 def _with_addons(
-    found: ClusterEdits,
+    edits: ClusterEdits,
     kubeadm: queries.Kubeadm,
     host: HostFacts,
     configuration: str,
@@ -80,17 +81,17 @@ def _with_addons(
     *,
     skips_disabled: bool,
 ) -> ClusterEdits:
-    read = queries.read_addons(kubeadm.reader, host.node)
+    addons = queries.read_addons(kubeadm.reader, host.node)
     disabled = {name for name, section in ADDON_SECTIONS.items() if disables(configuration, section)}
     # Somebody else has installed a disabled addon, as Kubespray does with CoreDNS.
-    current = {name: addon for name, addon in read.items() if addon and not (name in disabled and skips_disabled)}
+    current = {name: addon for name, addon in addons.items() if addon and not (name in disabled and skips_disabled)}
     comparison, rejected = survey.compare_addons(kubeadm, current, patches)
-    if unread := sorted(ADDON_SECTIONS.keys() - read.keys()):
+    if unread := sorted(ADDON_SECTIONS.keys() - addons.keys()):
         comparison = replace(comparison, problem=f"kubectl on {host.node} cannot read {' and '.join(unread)}")
     return replace(
-        found,
+        edits,
         addons=comparison,
-        absent_addons=tuple(name for name, addon in read.items() if addon is None and name not in disabled),
+        absent_addons=tuple(name for name, addon in addons.items() if addon is None and name not in disabled),
         rejected_addons=rejected,
         rejected_job=_try_health_check_job(kubeadm.reader, host, configuration),
     )
@@ -122,25 +123,25 @@ def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration:
 
 def with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
     """Add the edits that a node keeps. Any control plane node may be the one that upgrades the addons."""
-    own = edits.nodes[node.name].keepable if node.name in edits.nodes else ()
+    node_edits = edits.nodes[node.name].keepable if node.name in edits.nodes else ()
     addons = edits.addons.keepable if node.control_plane else ()
-    return replace(node, edits=tuple(map(KeptEdit.of, (*own, *addons))))
+    return replace(node, edits=tuple(map(KeptEdit.of, (*node_edits, *addons))))
 
 
 def next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:
     """Return the flags of each control plane node's API server after the upgrade, if they are known."""
-    servers = {host.node: situation.next_documents(host.node).get(API_SERVER) for host in situation.control_plane_hosts}
-    return {
-        node: tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, server).flags)
-        for node, server in servers.items()
-        if server
-    }
+    flags = {}
+    for host in situation.control_plane_hosts:
+        if pod := situation.next_documents(host.node).get(API_SERVER):
+            flags[host.node] = tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, pod).flags)
+    return flags
 
 
 def kept_flags(edits: ClusterEdits) -> dict[str, tuple[str, ...]]:
     """Return the flags that any node has added to the API server, the controller manager or the scheduler."""
     flags: dict[str, set[str]] = {}
-    for edit in (edit for comparison in edits.nodes.values() for edit in comparison.keepable):
-        if edit.target in CONTROL_PLANE and edit.flag and edit.value:
-            flags.setdefault(edit.target, set()).update(f"{edit.flag}={value}" for value in edit.value)
-    return {component: tuple(sorted(found)) for component, found in flags.items()}
+    for comparison in edits.nodes.values():
+        for edit in comparison.keepable:
+            if edit.target in CONTROL_PLANE and edit.flag and edit.value:
+                flags.setdefault(edit.target, set()).update(f"{edit.flag}={value}" for value in edit.value)
+    return {component: tuple(sorted(added)) for component, added in flags.items()}

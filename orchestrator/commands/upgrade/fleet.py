@@ -14,17 +14,17 @@ from orchestrator.output.bodies import build
 
 def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
     """Show what blocks each cluster's upgrade, and exit with the highest code."""
-    rows = fleet.read_rows(clusters, _read, fleet.PROCESSES)
+    rows = fleet.read_rows(clusters, _read_row, fleet.PROCESSES)
     fleet.show_rows(common, FleetUpgradePlan, rows, ("CURRENT", "TARGET", "RESULT"), _cells)
 
 
-def _read(cluster: FleetCluster) -> FleetUpgradeRow:
+def _read_row(cluster: FleetCluster) -> FleetUpgradeRow:
     result = fleet.repeat_for(cluster)
     plan = result.document(UpgradePlan)
     if plan is None:
         return build(FleetUpgradeRow, cluster, result)
 
-    def checks(*severities: Severity) -> list[str]:
+    def unaccepted_checks(*severities: Severity) -> list[str]:
         return sorted({each.check for each in plan.findings if each.severity in severities and not each.accepted})
 
     return build(
@@ -34,8 +34,8 @@ def _read(cluster: FleetCluster) -> FleetUpgradeRow:
         plan,
         error="",
         target=plan.hops[-1].to if plan.hops else "",
-        blocking=checks(Severity.FORBIDDEN, Severity.ERROR) if result.exit_code else [],
-        warnings=checks(Severity.WARNING),
+        blocking=unaccepted_checks(Severity.FORBIDDEN, Severity.ERROR) if result.exit_code else [],
+        warnings=unaccepted_checks(Severity.WARNING),
     )
 
 

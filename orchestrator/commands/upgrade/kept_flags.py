@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.known_flags import unknown_words
+from orchestrator.commands.upgrade.known_flags import unknown_settings
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE
 from orchestrator.engine.parallel import attempt_all
@@ -15,13 +15,14 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade, accept: Collection[str]) -> PreparedUpgrade:
     """Report each flag that a new version does not know. The preflight only has a list of the usual ones."""
-    places = [(tried.node, tried.version) for tried in upgrade.tried_data if upgrade.kept_flags]
+    data_checks = upgrade.tried_data if upgrade.kept_flags else ()
     findings: list[Finding] = []
-    for each in attempt_all(places, lambda place: list(_check(reader, upgrade, *place))):
-        findings += each.value or ()
-        if each.error:
-            _, version = each.item
-            findings.append(_not_checked(", ".join(upgrade.kept_flags), version, str(each.error)))
+    for outcome in attempt_all(
+        data_checks, lambda tried: list(_check_on_node(reader, upgrade, tried.node, tried.version))
+    ):
+        findings += outcome.value or ()
+        if outcome.error:
+            findings.append(_not_checked(", ".join(upgrade.kept_flags), outcome.item.version, str(outcome.error)))
     return upgrade.with_findings(findings, accept)
 
 
@@ -31,17 +32,20 @@ def _not_checked(component: str, version: str, why: str) -> Finding:
     return Finding("FlagsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def _check(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, version: str) -> Iterator[Finding]:
+def _check_on_node(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, version: str) -> Iterator[Finding]:
     parts = sections(reader.ask(node, FIND_IMAGE, version))
+    api_server_image = parts.text("wanted")
+    host_images = parts.text("there").split()
     for component, flags in upgrade.kept_flags.items():
-        image = component.join(parts.text("wanted").rsplit("kube-apiserver", 1))
-        if image not in parts.text("there").split():
+        # The images of all components differ only in the last part of their name.
+        image = component.join(api_server_image.rsplit("kube-apiserver", 1))
+        if image not in host_images:
             yield _not_checked(component, version, f"{node} does not have its image")
             continue
-        unknown = unknown_words(reader, node, image, component, flags)
+        unknown = unknown_settings(reader, node, image, component, flags)
         if unknown is None:
             yield _not_checked(component, version, f"the binary in its image does not run on {node}")
-        for word in unknown or ():
-            text = f"{component} {version} does not know {word}, which you have added to its manifest"
-            remedy = f"remove {word} from /etc/kubernetes/manifests/{component}.yaml on each control plane node"
+        for setting in unknown or ():
+            text = f"{component} {version} does not know {setting}, which you have added to its manifest"
+            remedy = f"remove {setting} from /etc/kubernetes/manifests/{component}.yaml on each control plane node"
             yield Finding("RemovedFlags", Severity.ERROR, CLUSTER, text, remedy)

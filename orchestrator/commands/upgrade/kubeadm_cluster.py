@@ -62,30 +62,39 @@ class KubeadmCluster:
 
 
 def read_cluster(
-    app: Connection, survey: HostSurvey, selected: tuple[str, ...], found: ClusterServices
+    app: Connection, survey: HostSurvey, selected: tuple[str, ...], cluster_services: ClusterServices
 ) -> KubeadmCluster:
     """Read etcd and kubeadm's settings. Raise an error if the cluster cannot be checked, or is not supported."""
-    nodes, hosts, unreachable = survey.nodes, survey.hosts, survey.unreachable
+    nodes = survey.nodes
+    hosts = survey.hosts
+    unreachable = survey.unreachable
 
     control_planes = tuple(node.name for node in nodes if (hosts.get(node.name) or node).control_plane)
     for needed in (control_planes, selected):
-        _check_answers(needed, unreachable)
-    _check_supported(hosts, found)
-    known = tuple(name for name in control_planes if name in hosts)
-    current, etcd = _current_version(hosts, known), read_members(app.reader, known)
-    configuration = app.reader.kubeadm_configuration()
-    return KubeadmCluster(nodes, hosts, unreachable, control_planes, selected, current, etcd, configuration)
+        _check_any_reachable(needed, unreachable)
+    _check_supported(hosts, cluster_services)
+    reachable = tuple(name for name in control_planes if name in hosts)
+    return KubeadmCluster(
+        nodes=nodes,
+        hosts=hosts,
+        unreachable=unreachable,
+        control_planes=control_planes,
+        selected=selected,
+        current=_current_version(hosts, reachable),
+        etcd=read_members(app.reader, reachable),
+        configuration=app.reader.kubeadm_configuration(),
+    )
 
 
-def _check_answers(needed: Sequence[str], unreachable: Mapping[str, OrchestratorError]) -> None:
+def _check_any_reachable(needed: Sequence[str], unreachable: Mapping[str, OrchestratorError]) -> None:
     """Raise the first error if none of these hosts is reachable."""
     errors = [unreachable[name] for name in needed if name in unreachable]
     if errors and len(errors) == len(needed):
         raise merge_errors(errors)
 
 
-def _check_supported(hosts: Mapping[str, HostFacts], found: ClusterServices) -> None:
-    services.check_reached(found)
+def _check_supported(hosts: Mapping[str, HostFacts], cluster_services: ClusterServices) -> None:
+    services.check_reached(cluster_services)
     if other := distribution.other_installation(hosts):
         raise Refused(f"this cluster is not managed by kubeadm: {other.evidence}", remedy=other.remedy)
 
@@ -105,58 +114,78 @@ def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[st
 
 
 def read_packages(
-    reader: ClusterReader, state: KubeadmCluster, files: ReleaseFiles, to: str, nodes: Sequence[str]
+    reader: ClusterReader, cluster: KubeadmCluster, files: ReleaseFiles, to: str, nodes: Sequence[str]
 ) -> NodePackages:
     """Find the versions available to each node, from the current minor version up to the target."""
-    current, wanted = state.current, parse_target(to, state.current)
+    current = cluster.current
+    wanted = parse_target(to, cluster.current)
     minors = [f"{current.major}.{number}" for number in range(current.minor, max(current.minor, wanted.minor) + 1)]
-    found = offers.read_offers(reader, [state.hosts[name] for name in nodes if name in state.hosts], files, minors, to)
-    return {name: found.get(name, {}) for name in nodes}
+    offered = offers.read_offers(
+        reader, [cluster.hosts[name] for name in nodes if name in cluster.hosts], files, minors, to
+    )
+    return {name: offered.get(name, {}) for name in nodes}
 
 
 def find_path(
-    state: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages
+    cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages
 ) -> tuple[UpgradePath, str]:
     """Return the upgrade path, and the next minor version if no repository offers it."""
-    # Prefer versions that are available to all nodes. A version that only some nodes can get is a finding.
-    missing = ""
-    by_node = [{v for offer in minors.values() for v in offer.versions} for minors in packages.values()]
-    common = set.intersection(*by_node) if by_node else set()
-    offered = common if wanted.line in {v.line for v in common} else set().union(*by_node)
-    if not options.to and wanted.line not in {v.line for v in offered}:
-        wanted, missing = state.current, minor(wanted)  # upgrade to the newest patch of the current minor version
+    offered = _offered_versions(packages, wanted)
+    missing_minor = ""
+    if not options.to and wanted.line not in {version.line for version in offered}:
+        missing_minor = minor(wanted)
+        wanted = cluster.current  # upgrade to the newest patch of the current minor version
+    candidates = offered | {wanted} if wanted == cluster.current else offered
     try:
-        to = target(options.to or minor(wanted), offered | ({wanted} if wanted == state.current else set()))
+        to = target(options.to or minor(wanted), candidates)
     except Refused as err:
         if options.files:
-            known = ", ".join(map(str, sorted(offered)))
+            available = ", ".join(map(str, sorted(offered)))
             text = f"{', '.join(options.files)} does not contain Kubernetes {options.to or minor(wanted)}"
             remedy = "if neither a path nor stable-MINOR.txt shows the version, pass it in full, such as --to 1.37.2"
-            raise Refused(text, remedy=f"available versions: {known}" if known else remedy) from err
-        for text in dict.fromkeys(o.error for minors in packages.values() for o in minors.values() if o.error):
+            raise Refused(text, remedy=f"available versions: {available}" if available else remedy) from err
+        errors = (offer.error for by_minor in packages.values() for offer in by_minor.values())
+        for text in dict.fromkeys(filter(None, errors)):
             err.add_note(f"the package manager reported: {text}")
         raise
-    kubelets = [
-        state.hosts[n.name].kubelet if n.name in state.hosts else parse(n.kubelet_version)
-        for n in state.nodes
-        if n.name in state.selected
-    ]
-    oldest = min((k for k in kubelets if k), default=state.current)
-    path = upgrade_path(state.current, to, offered | {to}, workers=options.workers, kubelet=min(oldest, state.current))
-    return path, missing
+    path = upgrade_path(cluster.current, to, offered | {to}, workers=options.workers, kubelet=_oldest_kubelet(cluster))
+    return path, missing_minor
 
 
-def find_outdated_addons(reader: ClusterReader, state: KubeadmCluster) -> OutdatedAddons | None:
+def _offered_versions(packages: NodePackages, wanted: Version) -> set[Version]:
+    """Return the versions that all nodes can get. If the wanted minor is not among them, those that any node can."""
+    # A version that only some nodes can get is a finding.
+    by_node = []
+    for by_minor in packages.values():
+        versions = {version for offer in by_minor.values() for version in offer.versions}
+        by_node.append(versions)
+    common = set.intersection(*by_node) if by_node else set()
+    if any(version.line == wanted.line for version in common):
+        return common
+    return set().union(*by_node)
+
+
+def _oldest_kubelet(cluster: KubeadmCluster) -> Version:
+    """Return the oldest kubelet version of the selected nodes, or the API server's version if that is older."""
+    versions = []
+    for node in cluster.nodes:
+        if node.name in cluster.selected:
+            host = cluster.hosts.get(node.name)
+            versions.append(host.kubelet if host else parse(node.kubelet_version))
+    return min([*filter(None, versions), cluster.current])
+
+
+def find_outdated_addons(reader: ClusterReader, cluster: KubeadmCluster) -> OutdatedAddons | None:
     """Return the addons if they are older than every API server, and this upgrade can fix that."""
-    if not set(state.selected) & set(state.control_planes):
+    if not set(cluster.selected) & set(cluster.control_planes):
         return None
-    return outdated_addons(reader, state.current)
+    return outdated_addons(reader, cluster.current)
 
 
-def older_nodes(state: KubeadmCluster) -> tuple[str, ...]:
+def older_nodes(cluster: KubeadmCluster) -> tuple[str, ...]:
     """Return the nodes that were not selected and are older than the API servers, with their versions."""
-    versions = {n.name: parse(n.kubelet_version) for n in state.nodes if n.name not in state.selected}
-    return tuple(f"{name} ({version})" for name, version in versions.items() if version and version < state.current)
+    versions = {n.name: parse(n.kubelet_version) for n in cluster.nodes if n.name not in cluster.selected}
+    return tuple(f"{name} ({version})" for name, version in versions.items() if version and version < cluster.current)
 
 
 # ---- preflight ------------------------------------------------------------------------------------------------------
@@ -166,38 +195,42 @@ def situation(
     app: Connection,
     plan: Plan,
     survey: HostSurvey,
-    state: KubeadmCluster,
+    cluster: KubeadmCluster,
     packages: NodePackages,
     files: ReleaseFiles,
     path: UpgradePath,
 ) -> Situation:
     """Run the new kubeadm's checks on the hosts, and read everything else that the preflight checks need."""
-    reader, hosts, current = app.reader, state.hosts, state.current
-    first, last = (path[0].to, path[-1].to) if path else (None, None)
-    control_planes = [name for name in state.control_planes if name in hosts]
-    selected = [name for name in state.selected if name in hosts]
-    checks = (
-        run_all(selected, lambda n: offers.run_kubeadm_checks(reader, hosts[n], packages, files, first))
-        if first
-        else {}
-    )
-    imported = {
-        image for step in plan.steps_of(StageFiles.Params) for each in step.params.images for image in each.names
-    }
+    reader = app.reader
+    hosts = cluster.hosts
+    current = cluster.current
+    control_planes = [name for name in cluster.control_planes if name in hosts]
+    selected = [name for name in cluster.selected if name in hosts]
+    checks: Mapping[str, offers.KubeadmChecks] = {}
+    if path:
+        checks = run_all(
+            selected, lambda name: offers.run_kubeadm_checks(reader, hosts[name], packages, files, path[0].to)
+        )
+    imported: set[str] = set()
+    for step in plan.steps_of(StageFiles.Params):
+        for archive in step.params.images:
+            imported |= archive.names
     facts = replace(
         read_situation(app, survey, plan, control_planes, current, path),
-        etcd=state.etcd,
+        etcd=cluster.etcd,
         available=packages,
-        kubeadm_checks={name: errors for name, (errors, _, _) in checks.items()},
-        needed_images={name: images for name, (_, images, _) in checks.items() if images},
+        kubeadm_checks={name: (result.errors, result.problem) for name, result in checks.items()},
+        needed_images={name: result.images for name, result in checks.items() if result.images},
         imported_images=frozenset(imported),
         importing=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
-        unlisted_images={name: problem for name, (_, _, problem) in checks.items() if problem},
-        misplaced_data=find_misplaced_data(reader, {name: hosts[name] for name in control_planes}, state.configuration),
-        configuration=state.configuration,
-        kubelet=reader.component_configuration("kubelet") if last else "",
-        proxy=reader.component_configuration("kube-proxy") if last else "",
-        upgrading=state.selected,
+        unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
+        misplaced_data=find_misplaced_data(
+            reader, {name: hosts[name] for name in control_planes}, cluster.configuration
+        ),
+        configuration=cluster.configuration,
+        kubelet=reader.component_configuration("kubelet") if path else "",
+        proxy=reader.component_configuration("kube-proxy") if path else "",
+        upgrading=cluster.selected,
     )
     serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are already findings
     return replace(

@@ -97,28 +97,28 @@ def _replacements(
     """Find a new machine for each selected worker that is older than the target version."""
     to = path[-1].to
 
-    def older(name: str) -> bool:
+    def is_outdated(name: str) -> bool:
         version = cluster.hosts[name].installed_version if name in cluster.hosts else None
         return version is None or version < to
 
-    if early := next((hop.to for hop in path[:-1] if hop.workers), None):
+    if intermediate := next((hop.to for hop in path[:-1] if hop.workers), None):
         raise Refused(
             f"the workers are too old for a control plane at {to}",
-            remedy=f"upgrade to {minor(early)} first",
-            with_flags=(f"--to {minor(early)}",),
+            remedy=f"upgrade to {minor(intermediate)} first",
+            with_flags=(f"--to {minor(intermediate)}",),
         )
-    if behind := [name for name in cluster.control_planes if name not in cluster.selected and older(name)]:
+    if behind := [name for name in cluster.control_planes if name not in cluster.selected and is_outdated(name)]:
         raise Refused(
             f"new workers would be newer than {', '.join(behind)}",
             remedy="upgrade the control plane nodes first, or select them too",
         )
-    old = [
-        n
-        for n in cluster.nodes
-        if n.name in cluster.selected and n.name not in cluster.control_planes and older(n.name)
+    old_workers = [
+        node
+        for node in cluster.nodes
+        if node.name in cluster.selected and node.name not in cluster.control_planes and is_outdated(node.name)
     ]
     request = AddRequest(str(to), cluster.control_planes, accept=tuple(options.accept))
     suffix = version_suffix(to)
     return find_machines(
-        app, old, options.machines, suffix, request, plan=options.name, nodes=cluster.nodes, files=files
+        app, old_workers, options.machines, suffix, request, plan=options.name, nodes=cluster.nodes, files=files
     )

@@ -43,9 +43,9 @@ class ApiOnlyPlan:
         """Return the screen."""
         target = f" for {versions.minor(self.target)}" if self.target else ""
         findings = [_with_all_names(finding) for finding in self.findings]
-        found = findings_text(findings, (), verbose=verbose, can_accept=False) or "No problems were found."
+        findings_block = findings_text(findings, (), verbose=verbose, can_accept=False) or "No problems were found."
         heading = f"Checked through the API{target}; the cluster runs {self.current or 'an unknown version'}."
-        return "\n".join([heading, "", found, "", "Not checked:", *bullets(self.unchecked), ""])
+        return "\n".join([heading, "", findings_block, "", "Not checked:", *bullets(self.unchecked), ""])
 
     def document(self) -> schema.UpgradePlan:
         """Return the JSON document."""
@@ -70,17 +70,23 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
     reported = app.server_info().version()
     current = versions.parse(reported)
     if current is None:
-        return ApiOnlyPlan(managed_by, reported, None, (), ("anything: the API server's version is unknown",))
+        return ApiOnlyPlan(
+            managed_by, reported, target=None, findings=(), unchecked=("anything: the API server's version is unknown",)
+        )
     wanted = parse_target(options.to, current)
     target = wanted if wanted.line >= current.line else None
-    findings, unchecked = list(_skew(nodes, current, target)), list(_NEED_HOSTS)
+    findings = list(_skew(nodes, current, target))
+    unchecked = list(_NEED_HOSTS)
     if managed:
         unchecked.append("extra nodes that a provider adds during its upgrade")
-    names = tuple(node.name for node in nodes if node.name in (options.nodes or [node.name]))
-    names = tuple(name for name in names if name not in options.skipped)
+    selected = [node.name for node in nodes if not options.nodes or node.name in options.nodes]
+    names = tuple(name for name in selected if name not in options.skipped)
     path = (Stage(target, workers=True),) if target else ()
     try:
-        situation = read_situation(app, HostSurvey(nodes, {}, {}, {}), drains_only(options, names), (), current, path)
+        no_hosts = HostSurvey(nodes, hosts={}, clocks={}, unreachable={})
+        situation = read_situation(
+            app, no_hosts, drains_only(options, names), control_planes=(), current=current, path=path
+        )
         situation = replace(situation, upgrading=names)
         findings += (finding for check in _CHECKS for finding in check(situation))
         findings += read_safeguards(app.reader, options.settings, nodes, max_unavailable=1).findings
@@ -97,8 +103,8 @@ def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> It
     if target and target.line > current.line:
         servers["SkewOnTheWay"] = Version(current.major, current.minor + 1, 0)
     for check, server in servers.items():
-        for found in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
-            text = f"an API server at {versions.minor(server)} does not support kubelet {found.part.version}"
-            remedy = f"first bring the node to {found.allowed}; see {versions.POLICY}"
-            kubelets.remove(found.part)
-            yield Finding(check, Severity.ERROR, found.part.node, text, remedy)
+        for violation in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
+            text = f"an API server at {versions.minor(server)} does not support kubelet {violation.part.version}"
+            remedy = f"first bring the node to {violation.allowed}; see {versions.POLICY}"
+            kubelets.remove(violation.part)  # report each kubelet only once
+            yield Finding(check, Severity.ERROR, violation.part.node, text, remedy)

@@ -68,7 +68,8 @@ class UpgradeMethod(ABC):
 
     def batches(self, workers: Sequence[str]) -> list[WorkerBatch]:
         """Split workers into batches of `--max-unavailable`. The canaries have batches of their own."""
-        size, canary = self.options.max_unavailable, self.options.canary
+        size = self.options.max_unavailable
+        canary = self.options.canary
         batches: list[WorkerBatch] = []
         for group in (workers[:canary], workers[canary:]):
             if batches and group:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 
 from orchestrator.cluster.facts import kubeadm
@@ -19,21 +21,27 @@ from orchestrator.text import names
 
 #: Node -> minor version -> what its repository offers.
 NodePackages = Mapping[str, Mapping[str, AvailablePackages]]
-#: The errors of kubeadm's preflight and why it could not run; the images that the node needs; and why
-#: those could not be listed.
-KubeadmChecks = tuple[tuple[tuple[kubeadm.PreflightError, ...], str], tuple[str, ...], str]
+
+
+@dataclass(frozen=True, slots=True)
+class KubeadmChecks:
+    """What the new kubeadm reports about a node."""
+
+    errors: tuple[kubeadm.PreflightError, ...] = ()
+    problem: str = ""  # why its preflight checks could not run
+    images: tuple[str, ...] = ()  # the images that the node needs
+    images_problem: str = ""  # why those could not be listed
 
 
 def check_files_given(hosts: Sequence[HostFacts], locations: Sequence[str]) -> None:
     """Raise if hosts need `--files` and it is missing, or the other way round."""
-    plain = [host.node for host in hosts if host.source == FILES.name]
-    if plain and not locations:
-        raise Refused(
-            f"Kubernetes is not installed from packages on {names(plain)}",
-            remedy="say where the new binaries are: --files https://dl.k8s.io/release\n"
-            f"or {FORMS}" + ("\nor leave out these nodes with --skip-node" if len(plain) < len(hosts) else ""),
-        )
-    if locations and not plain:
+    without_packages = [host.node for host in hosts if host.source == FILES.name]
+    if without_packages and not locations:
+        remedy = f"say where the new binaries are: --files https://dl.k8s.io/release\nor {FORMS}"
+        if len(without_packages) < len(hosts):
+            remedy += "\nor leave out these nodes with --skip-node"
+        raise Refused(f"Kubernetes is not installed from packages on {names(without_packages)}", remedy=remedy)
+    if locations and not without_packages:
         raise Refused(
             f"--files is for hosts without packages, but packages are used on {names([host.node for host in hosts])}",
             remedy="remove --files; if these hosts are air-gapped, give them a mirror or a file: repository",
@@ -44,21 +52,26 @@ def read_offers(
     reader: ClusterReader, hosts: Sequence[HostFacts], files: ReleaseFiles, minors: Sequence[str], to: str
 ) -> NodePackages:
     """Find the patches of these minor versions that each host can get. `to` is the version that the user asked for."""
-    plain = files.versions("kubelet", [*minors, to] if to else minors)
+    versions_in_files = files.versions("kubelet", [*minors, to] if to else minors)
 
-    def ask(pair: tuple[int, str]) -> AvailablePackages:
-        host, line = hosts[pair[0]], pair[1]
+    by_name = {host.node: host for host in hosts}
+
+    def ask(node: str, minor_version: str) -> AvailablePackages:
+        host = by_name[node]
         if host.source == FILES.name:
-            versions = {version: str(version) for version in plain if minor(version) == line}
+            versions = {version: str(version) for version in versions_in_files if minor(version) == minor_version}
             return AvailablePackages(versions, "", absent=not versions)
         try:
-            return parse_available(reader.ask(host.node, SOURCES[host.source].offers, line))
+            return parse_available(reader.ask(host.node, SOURCES[host.source].offers, minor_version))
         except OrchestratorError as err:
             return AvailablePackages({}, str(err))
 
-    asked = [n for n, host in enumerate(hosts) if host.sources or host.source == FILES.name]
-    answers = run_all([(n, line) for n in asked for line in minors], ask)
-    return {host.node: {m: answers[n, m] for m in minors if (n, m) in answers} for n, host in enumerate(hosts)}
+    nodes_with_source = [host.node for host in hosts if host.sources or host.source == FILES.name]
+    answers = run_all(list(product(nodes_with_source, minors)), lambda pair: ask(*pair))
+    offers: dict[str, dict[str, AvailablePackages]] = {node: {} for node in by_name}
+    for node in nodes_with_source:
+        offers[node] = {minor_version: answers[node, minor_version] for minor_version in minors}
+    return offers
 
 
 def files_to_send(
@@ -71,10 +84,10 @@ def files_to_send(
     staged = {}
     for hop in path:
         needed = KUBERNETES if upgraded and (host.control_plane or hop.workers) else ()
-        programs = tuple(files.program(name, hop.to, host.architecture) for name in needed)
+        binaries = tuple(files.program(name, hop.to, host.architecture) for name in needed)
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)
-        if programs or images:
-            staged[hop.to] = StageFiles.Params(programs=programs, images=images)
+        if binaries or images:
+            staged[hop.to] = StageFiles.Params(programs=binaries, images=images)
     return staged
 
 
@@ -84,12 +97,16 @@ def run_kubeadm_checks(
     """Run the preflight checks of the new kubeadm on a node, without installing it."""
     offer = offers[host.node].get(minor(to))
     if offer is None or to not in offer.versions:
-        return ((), ""), (), ""  # the finding PackageVersion covers that
-    source, words = SOURCES[host.source], (minor(to), offer.versions[to], str(to))
+        return KubeadmChecks()  # the finding PackageVersion covers that
+    source = SOURCES[host.source]
+    args = (minor(to), offer.versions[to], str(to))
     ignored = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""
-    program = {"stdin": Path(files.program("kubeadm", to, host.architecture).path)} if source is FILES else {}
+    upload = {"stdin": Path(files.program("kubeadm", to, host.architecture).path)} if source is FILES else {}
     try:
-        answer = reader.ask(host.node, source.preflight, *words, offer.with_key, ignored, **program)
+        answer = reader.ask(host.node, source.preflight, *args, offer.with_key, ignored, **upload)
     except OrchestratorError as err:
-        return ((), str(err)), (), ""
-    return kubeadm.parse_preflight(answer), kubeadm.parse_wanted(answer), kubeadm.parse_unlisted(answer)
+        return KubeadmChecks(problem=str(err))
+    errors, problem = kubeadm.parse_preflight(answer)
+    return KubeadmChecks(
+        errors, problem, images=kubeadm.parse_wanted(answer), images_problem=kubeadm.parse_unlisted(answer)
+    )

@@ -21,19 +21,19 @@ from orchestrator.output.text import wrapped
 from orchestrator.text import elapsed, names
 
 
-def document(upgrade: PreparedUpgrade, took: Durations) -> schema.UpgradePlan:
+def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePlan:
     """Return the JSON document of `upgrade plan`."""
     return build(
         schema.UpgradePlan,
         upgrade,
         current=str(upgrade.current),
-        hops=[schema.HopShape(str(h.to), h.workers) for h in upgrade.hops],
+        hops=[schema.HopShape(str(hop.to), hop.workers) for hop in upgrade.hops],
         strategy_why=upgrade.why,
         services=services.document(upgrade.services),
         etcd_hops=[str(version) for version in upgrade.etcd],
         findings=finding_list(upgrade.findings, upgrade.accepted),
         steps=[
-            schema.PlannedStep(number, step.node, step.action, step.id, last_duration(step, upgrade.plan, took))
+            schema.PlannedStep(number, step.node, step.action, step.id, last_duration(step, upgrade.plan, durations))
             for number, wave in enumerate(upgrade.plan.waves, start=1)
             for lane in wave.lanes
             for step in lane.steps
@@ -43,36 +43,37 @@ def document(upgrade: PreparedUpgrade, took: Durations) -> schema.UpgradePlan:
     )
 
 
-def waves(plan: Plan, took: Durations) -> list[str]:
+def waves(plan: Plan, durations: Durations) -> list[str]:
     """List all steps of a plan. Nodes with the same steps in a wave share a line."""
     lines = []
     for number, wave in enumerate(plan.waves, start=1):
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for lane in wave.lanes:
-            groups[_describe_all(lane.steps, plan, took)].append(lane.node)
+            groups[_describe_all(lane.steps, plan, durations)].append(lane.node)
         for steps, nodes in groups.items():
             lines += wrapped(f"{number:>3}  {names(nodes)}: {steps}", 5)
     return lines
 
 
-def _describe_all(steps: Sequence[Step[Any]], plan: Plan, took: Durations) -> str:
+def _describe_all(steps: Sequence[Step[Any]], plan: Plan, durations: Durations) -> str:
     """List steps in order, with the conditional ones in parentheses."""
     parts = []
-    for depends, group in groupby(steps, key=lambda step: bool(step.params.only_if)):
-        text = " → ".join(_describe(step, plan, took) for step in group)
-        parts.append(f"(if needed: {text})" if depends else text)
+    for is_conditional, group in groupby(steps, key=lambda step: bool(step.params.only_if)):
+        text = " → ".join(_describe(step, plan, durations) for step in group)
+        parts.append(f"(if needed: {text})" if is_conditional else text)
     return " → ".join(parts)
 
 
-def _describe(step: Step[Any], plan: Plan, took: Durations) -> str:
-    text, mark = verb(step.action), step.id.partition(":")[2]
+def _describe(step: Step[Any], plan: Plan, durations: Durations) -> str:
+    text = verb(step.action)
+    id_suffix = step.id.partition(":")[2]
     if step.action == "packages.prefetch" and not step.params.images:
         text = "download packages"
     elif step.action == "kubeadm.upgrade":
         text = f"kubeadm upgrade {step.params.mode}"
     elif step.action == "service.switch":
-        text = f"switch {mark} to {step.params.version}"
+        text = f"switch {id_suffix} to {step.params.version}"
     elif step.action == "hook.run":
-        text = f"{mark}-node hook"
-    seconds = last_duration(step, plan, took) or 0.0
+        text = f"{id_suffix}-node hook"
+    seconds = last_duration(step, plan, durations) or 0.0
     return text if seconds < 1 else f"{text} ({elapsed(seconds)})"

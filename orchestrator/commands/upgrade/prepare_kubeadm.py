@@ -158,10 +158,12 @@ def _upgrade_nodes(
 ) -> list[UpgradeNode]:
     # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
     concerned = [n for n in cluster.nodes if n.name in cluster.control_planes or options.trial is not TrialPhase.BEGIN]
-    leaders, task_of = leading_nodes(cluster.etcd), {task.name: task for task in tasks}
+    leaders = leading_nodes(cluster.etcd)
+    task_of = {task.name: task for task in tasks}
     nodes = []
     for name in (node.name for node in concerned):
-        is_control_plane, is_selected = name in cluster.control_planes, name in cluster.selected
+        is_control_plane = name in cluster.control_planes
+        is_selected = name in cluster.selected
         node = UpgradeNode(
             name, is_control_plane, etcd=False, etcd_leader=name in leaders, upgrade=is_selected, host=task_of.get(name)
         )

@@ -46,13 +46,15 @@ class PreparedUpgrade:
     #: Component -> the flags that were added to it by hand, and are kept.
     kept_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
-    def with_findings(self, found: Sequence[Finding], accept: Collection[str]) -> PreparedUpgrade:
+    def with_findings(self, new_findings: Sequence[Finding], accept: Collection[str]) -> PreparedUpgrade:
         """Add the findings of a later check."""
         return replace(
             self,
-            findings=worst_first([*self.findings, *found]),
-            unaccepted=worst_first([*self.unaccepted, *unaccepted(found, accept)]),
-            accepted=tuple(sorted({*self.accepted, *(f.check for f in found if f.check in accept)})),
+            findings=worst_first([*self.findings, *new_findings]),
+            unaccepted=worst_first([*self.unaccepted, *unaccepted(new_findings, accept)]),
+            accepted=tuple(
+                sorted({*self.accepted, *(finding.check for finding in new_findings if finding.check in accept)})
+            ),
         )
 
     @property

@@ -21,10 +21,12 @@ database=/proc/self/fd/3
 page_size=$(od -A n -t u4 -j 24 -N 4 "$database" | tr -d ' ')
 [ -n "$page_size" ] || fail "od cannot read member/snap/db"
 
+# Print the transaction ID and the root page of the newer meta page. od prints each page as one line of 8-byte numbers.
 last_commit() {
   od -A n -v -t u8 -w"$page_size" -N $((2 * page_size)) "$database" |
     awk '$9 >= id { id = $9; root = $5 } END { print id, root }'
 }
+# Print the numbers of the pages that a branch page points to; nothing for a leaf page.
 children_of() {
   od -A n -v -t u2 -j $(($1 * page_size + 8)) -N 4 "$database" | {
     read -r type entries

@@ -41,11 +41,17 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
         rows += _next_steps(run)
     rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))
     width = max(len(label) for label, _ in rows) + 1
-    return "\n".join([headline, *(f"{label and label + ':':<{width}} {text}" for label, text in rows)])
+    lines = [headline]
+    for label, text in rows:
+        prefix = f"{label}:" if label else ""
+        lines.append(f"{prefix:<{width}} {text}")
+    return "\n".join(lines)
 
 
 def _achievement(run: Contents, cluster: str) -> str:
-    plan, to, before = run.plan, _target(run.plan), run.meta.get(FROM_VERSION)
+    plan = run.plan
+    to = _target(run.plan)
+    before = run.meta.get(FROM_VERSION)
     if plan.kind == "rollback":
         return f"Rolled back {names(plan.nodes(), 3)} in {cluster} to {to}"
     if not to:
@@ -86,7 +92,8 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
 def _workers_block_rollback(run: Contents) -> bool:
     """Return whether workers got a new minor version. A kubelet must not be newer than its API server."""
     plan = run.plan
-    before, to = parse(run.meta.get(FROM_VERSION, "")), parse(_target(plan))
+    before = parse(run.meta.get(FROM_VERSION, ""))
+    to = parse(_target(plan))
     ended_trial = any(step.params.emulated == "" for step in plan.steps_of(UpgradeWithKubeadm.Params))
     same_minor = before is not None and to is not None and before.line == to.line and not ended_trial
     upgraded = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
@@ -107,6 +114,7 @@ def _starts_trial(plan: Plan) -> bool:
 def _target(plan: Plan) -> str:
     """Return the Kubernetes version that the plan's title ends with; "" if the plan keeps the version."""
     version = parse(plan.title.rpartition(" ")[2])
+    # An upgrade of etcd alone has etcd's version, 3.x, in its title.
     return str(version) if version and (version.major == 1 or plan.kind == "rollback") else ""
 
 

@@ -44,10 +44,16 @@ def survey_hosts(app: Connection, nodes: tuple[Node, ...]) -> HostSurvey:
         host = parse_host(node.name, app.reader.ask(node.name, queries.EXAMINE))
         return replace(host, layout=app.reader.layout(node.name)), read_clock(app, node.name)
 
-    outcomes = attempt_all(nodes, read)
-    hosts = {o.item.name: o.value[0] for o in outcomes if o.value}
-    clocks = {o.item.name: o.value[1] for o in outcomes if o.value}
-    return HostSurvey(nodes, hosts, clocks, {o.item.name: o.error for o in outcomes if o.error})
+    hosts: dict[str, HostFacts] = {}
+    clocks: dict[str, float] = {}
+    unreachable = {}
+    for outcome in attempt_all(nodes, read):
+        name = outcome.item.name
+        if outcome.value:
+            hosts[name], clocks[name] = outcome.value
+        if outcome.error:
+            unreachable[name] = outcome.error
+    return HostSurvey(nodes, hosts, clocks, unreachable)
 
 
 def read_clock(app: Connection, host: str) -> float:
@@ -75,8 +81,14 @@ def read_situation(
     app: Connection, survey: HostSurvey, plan: Plan, control_planes: Sequence[str], current: Version, path: UpgradePath
 ) -> Situation:
     """Read API servers, pods and the use of APIs. The facts of etcd, packages and kubeadm stay empty."""
-    reader, now, last = app.reader, app.clock.wall(), path[-1].to if path else None
-    drains = {step.node: classify_pods(reader, step.node, step.params, now) for step in plan.steps_of(DrainParams)}
+    reader = app.reader
+    now = app.clock.wall()
+    target = path[-1].to if path else None
+    refused_pods = {}
+    for step in plan.steps_of(DrainParams):
+        pods = classify_pods(reader, step.node, step.params, now)
+        refused = pods.having(PodAction.REFUSE)
+        refused_pods[step.node] = {each.pod.key: each.reasons for each in refused if each.pod.key not in pods.jobs}
     surveyed = survey_plan(reader, plan, now)
     facts = surveyed.facts
     return Situation(
@@ -93,14 +105,13 @@ def read_situation(
         # The forecast can do without workloads, but health checks cannot, so raise the permission error here.
         workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
         forecast=surveyed.forecast,
-        refused_pods={
-            node: {v.pod.key: v.reasons for v in pods.having(PodAction.REFUSE) if v.pod.key not in pods.jobs}
-            for node, pods in drains.items()
-        },
+        refused_pods=refused_pods,
         deprecated_requests=_deprecated_apis(reader, control_planes),
-        removed_api_uses=reader.field_manager_uses(removed_apis.until(current, last)) if last else (),
+        removed_api_uses=reader.field_manager_uses(removed_apis.apis_removed_between(current, target))
+        if target
+        else (),
         configuration="",
-        unreadable_objects=_unreadable_objects(reader, current, last) if last else (),
+        unreadable_objects=_unreadable_objects(reader, current, target) if target else (),
         hops=path,
         upgrading=(),
         now=now,
@@ -111,9 +122,11 @@ def _unreadable_objects(
     reader: ClusterReader, current: Version, to: Version
 ) -> tuple[tuple[removed_apis.RemovedFeature, int], ...] | None:
     """Count objects that the new version cannot read; None if this user may not see the counts."""
-    kinds = removed_apis.unreadable(current, to)
+    kinds = removed_apis.unreadable_kinds(current, to)
     counts = reader.object_counts() if kinds else {}
-    return None if counts is None else tuple((kind, counts[kind.name]) for kind in kinds if counts.get(kind.name, 0))
+    if counts is None:
+        return None
+    return tuple((kind, counts[kind.name]) for kind in kinds if counts.get(kind.name))
 
 
 def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tuple[str, ...] | None:
@@ -123,9 +136,11 @@ def _deprecated_apis(reader: ClusterReader, control_planes: Sequence[str]) -> tu
         answer = sections(reader.ask(name, queries.REQUESTED))["requested"]
         return requested_deprecated_apis("\n".join(section.text for section in answer))
 
-    answers = [o.value for o in attempt_all(control_planes, ask) if o.value is not None]
-    own = reader.deprecated_apis_in_use()
-    return tuple(sorted(set().union(own or (), *answers))) if answers or own is not None else None
+    answers = [outcome.value for outcome in attempt_all(control_planes, ask) if outcome.value is not None]
+    through_kubeconfig = reader.deprecated_apis_in_use()
+    if through_kubeconfig is not None:
+        answers.append(through_kubeconfig)
+    return tuple(sorted(set().union(*answers))) if answers else None
 
 
 def _api_problem(reader: ClusterReader, name: str) -> str:

@@ -41,7 +41,9 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.rolling.durations import Durations
     from orchestrator.suggest import Suggestion
 
-_WIDTH, _MAX_ROWS, _MAX_NAMES = 80, 9, 3
+_WIDTH = 80
+_MAX_ROWS = 9
+_MAX_NAMES = 3
 _INDENT = " " * len("  1. ")
 #: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
 _ACTIVITIES = {
@@ -67,16 +69,16 @@ _STRATEGY_NOTES = {"replace": "each worker is drained once its new one is up"}
 # ---- screens --------------------------------------------------------------------------------------------------------
 
 
-def confirmation(upgrade: PreparedUpgrade, took: Durations, cluster: str, *, verbose: bool) -> str:
+def confirmation(upgrade: PreparedUpgrade, durations: Durations, cluster: str, *, verbose: bool) -> str:
     """Return what the user confirms. The findings themselves have been printed above it."""
-    lines = _overview(upgrade, took, cluster)
-    if warnings := _checks(f for f in upgrade.findings if f.severity is Severity.WARNING):
+    lines = _overview(upgrade, durations, cluster)
+    if warnings := _check_names(f for f in upgrade.findings if f.severity is Severity.WARNING):
         lines += _labelled("Warnings", f"{names(warnings)} (see above)")
     return "\n".join(lines if verbose else [*lines, _more_with_verbose(upgrade.findings)])
 
 
 def plan_screen(
-    upgrade: PreparedUpgrade, took: Durations, cluster: str, apply: Suggestion, now: float, *, verbose: bool
+    upgrade: PreparedUpgrade, durations: Durations, cluster: str, apply: Suggestion, now: float, *, verbose: bool
 ) -> str:
     """Return the result of `upgrade plan`. It ends with a verdict and the next command, `apply`."""
     blocks = [trial_status(upgrade, now), services.table(upgrade.services) if upgrade.services else []]
@@ -87,8 +89,8 @@ def plan_screen(
         blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
     else:
         blocks += [
-            ["Steps:", *output.waves(upgrade.plan, took)] if verbose else [],
-            _overview(upgrade, took, cluster),
+            ["Steps:", *output.waves(upgrade.plan, durations)] if verbose else [],
+            _overview(upgrade, durations, cluster),
             findings_text([*map(_below_overview, upgrade.findings)], upgrade.accepted, verbose=verbose).splitlines(),
             _verdict(upgrade, apply, verbose=verbose),
         ]
@@ -134,7 +136,7 @@ def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
 def nothing_to_do(upgrade: PreparedUpgrade) -> str:
     """Say that there is nothing to do, unless a failed check may be hiding a newer version."""
     failed = (f for f in upgrade.findings if f.severity in (Severity.FORBIDDEN, Severity.ERROR))
-    if hiding := _checks(f for f in failed if f.check in HIDING):
+    if hiding := _check_names(f for f in failed if f.check in HIDING):
         return f"The cluster is at {upgrade.current}. Cannot check for a newer version until you fix {names(hiding)}."
     if upgrade.behind:
         return (
@@ -143,9 +145,9 @@ def nothing_to_do(upgrade: PreparedUpgrade) -> str:
     return f"Nothing to do: the cluster is already at {upgrade.current}."
 
 
-def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[str]:
-    lines = [systems.text(upgrade.work, took), ""] if upgrade.work.targets else []
-    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, took)})", 2)
+def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> list[str]:
+    lines = [systems.text(upgrade.work, durations), ""] if upgrade.work.targets else []
+    lines += wrapped(f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", 2)
     lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
     if upgrade.why or upgrade.strategy != "rolling":
         note = upgrade.why or _STRATEGY_NOTES.get(upgrade.strategy, "")
@@ -177,7 +179,7 @@ def _overview(upgrade: PreparedUpgrade, took: Durations, cluster: str) -> list[s
 
 
 def _accepted(upgrade: PreparedUpgrade) -> list[str]:
-    accepted = _checks(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
+    accepted = _check_names(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
     if at_risk := _workloads((f for f in upgrade.findings if f.severity is Severity.WARNING), AT_RISK):
         accepted.append(f"{AT_RISK} ({names(at_risk, _MAX_NAMES)})")
     return accepted
@@ -205,14 +207,14 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
         warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
         caveat = f", with {count(len(warnings), 'warning')}" if warnings else ""
         return [*lines, f"Ready to upgrade{caveat}.", f"Next: {apply}"]
-    lines += wrapped(f"Not ready to upgrade: blocked by {', '.join(_checks(upgrade.unaccepted))}.", 2)
+    lines += wrapped(f"Not ready to upgrade: blocked by {', '.join(_check_names(upgrade.unaccepted))}.", 2)
     if upgrade.loses_edits:
         lines.append(f"To keep the edits: {replace(apply, words=(*apply.words, KEEP_EDITS))}")
     else:
         lines.append("Next: fix the problems above, then run this command again.")
     if flags := accept_flags(upgrade.unaccepted):
-        words = [word for flag in flags for word in flag.split()]
-        lines.append(f"To upgrade anyway: {replace(apply, words=(*apply.words, *words))}")
+        args = [word for flag in flags for word in flag.split()]
+        lines.append(f"To upgrade anyway: {replace(apply, words=(*apply.words, *args))}")
     return lines
 
 
@@ -222,12 +224,14 @@ def _more_with_verbose(findings: Iterable[Finding]) -> str:
 
 
 def _labelled(label: str, text: str) -> list[str]:
+    """Return `label: text`, wrapped, with the text in the same column for all labels."""
     column = len("Workload downtime: ")
-    first, *rest = wrapped(f"{'.' * (column - 1)} {text}", column)
+    placeholder = "." * (column - 1)  # stands for the padded label while the text is wrapped
+    first, *rest = wrapped(f"{placeholder} {text}", column)
     return [f"{label}:".ljust(column) + first[column:], *rest]
 
 
-def _checks(findings: Iterable[Finding]) -> list[str]:
+def _check_names(findings: Iterable[Finding]) -> list[str]:
     return list(dict.fromkeys(finding.check for finding in findings))
 
 
@@ -290,20 +294,31 @@ def outline(plan: Plan) -> list[str]:
     """Return a short numbered list of what the plan does to which nodes."""
     rows = _rows(plan)
     several_versions = len({row.version for row in rows if row.version}) > 1
-    cells = []
-    for row in rows[:_MAX_ROWS]:
-        remarks = [f"to {row.version}"] if several_versions and row.version else []
-        if len(row.nodes) > 1:
-            remarks.append(_pace(row))
-        cells.append((names(row.nodes, _MAX_NAMES), row.activities, f" ({', '.join(remarks)})" if remarks else ""))
-    width = max((len(nodes) for nodes, _, _ in cells), default=0)
-    texts = [f"{nodes:<{width}}  {what}{remark}" if nodes else what for nodes, what, remark in cells]
+    shown = rows[:_MAX_ROWS]
+    width = max((len(names(row.nodes, _MAX_NAMES)) for row in shown), default=0)
+    texts = [_row_text(row, column_width=width, with_version=several_versions) for row in shown]
     if any(len(_INDENT + text) > _WIDTH for text in texts):
-        texts = [f"{nodes}{remark}:\n{_INDENT}  {what}" if nodes else what for nodes, what, remark in cells]
-    lines = [line for number, text in enumerate(texts, start=1) for line in f"{number:>3}. {text}".splitlines()]
+        texts = [_row_text(row, column_width=None, with_version=several_versions) for row in shown]
+    lines = []
+    for number, text in enumerate(texts, start=1):
+        lines += f"{number:>3}. {text}".splitlines()
     if len(rows) > _MAX_ROWS:
         lines.append(f"{_INDENT}... and {len(rows) - _MAX_ROWS} more")
     return lines
+
+
+def _row_text(row: _Row, *, column_width: int | None, with_version: bool) -> str:
+    """Return a row's nodes and activities in two columns, or on two lines if `column_width` is None."""
+    nodes = names(row.nodes, _MAX_NAMES)
+    if not nodes:
+        return row.activities
+    remarks = [f"to {row.version}"] if with_version and row.version else []
+    if len(row.nodes) > 1:
+        remarks.append(_pace(row))
+    remark = f" ({', '.join(remarks)})" if remarks else ""
+    if column_width is None:
+        return f"{nodes}{remark}:\n{_INDENT}  {row.activities}"
+    return f"{nodes:<{column_width}}  {row.activities}{remark}"
 
 
 def _pace(row: _Row) -> str:
@@ -313,6 +328,7 @@ def _pace(row: _Row) -> str:
 
 
 def _rows(plan: Plan) -> list[_Row]:
+    """Group nodes with the same activities, version and role. A cluster-wide activity ends all groups."""
     rows: list[_Row] = []
     mergeable: dict[tuple[str, str, bool], _Row] = {}
     control_planes = plan.control_planes

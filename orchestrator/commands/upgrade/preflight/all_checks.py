@@ -59,11 +59,11 @@ HIDING = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
 ALWAYS = HIDING | {AT_RISK, *safeguards.ACCEPTABLE}
 
 
-def blocking(found: Iterable[Finding], accept: Collection[str], *, upgrades: bool) -> tuple[Finding, ...]:
+def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, upgrades: bool) -> tuple[Finding, ...]:
     """Return the findings that block the run. Without a new version, only some count."""
-    return unaccepted((finding for finding in found if upgrades or finding.check in ALWAYS), accept)
+    return unaccepted((finding for finding in all_findings if upgrades or finding.check in ALWAYS), accept)
 
 
-def waived(found: Iterable[Finding], accept: Collection[str]) -> tuple[str, ...]:
+def waived(all_findings: Iterable[Finding], accept: Collection[str]) -> tuple[str, ...]:
     """Return the accepted checks that have found something."""
-    return tuple(sorted({finding.check for finding in found}.intersection(accept)))
+    return tuple(sorted({finding.check for finding in all_findings}.intersection(accept)))

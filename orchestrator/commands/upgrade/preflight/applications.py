@@ -26,17 +26,20 @@ _WARNINGS = (
 def applications(situation: Situation) -> Iterator[Finding]:
     """Find workloads that block the upgrade, delay it, or will have downtime."""
     forecast = situation.forecast
-    if stopping := [each for each in forecast.applications if each.stops]:
-        yield _finding(AT_RISK, Severity.FORBIDDEN, stopping, _RISK, refusal(forecast)[1])
+    if blocking := [each for each in forecast.applications if each.stops]:
+        yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, refusal(forecast)[1])
     # PodsRefused reports the pods that a drain refuses. Those that only need a flag still have their downtime.
     others = [each for each in forecast.applications if not each.stops and each.is_evictable]
     for check, verdicts, what, remedy in _WARNINGS:
-        if found := [each for each in others if each.impact.verdict in verdicts and not each.impact.is_harmless]:
-            yield _finding(check, Severity.WARNING, found, what, remedy)
-    if losing := [each for each in forecast.applications if each.data_paths]:
-        listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing)
-        text, remedy = f"a drain deletes the data of {listed}", "back it up, or move it to a PersistentVolume"
-        yield Finding("EmptyDirData", Severity.WARNING, CLUSTER, text, remedy, "", tuple(each.name for each in losing))
+        if affected := [each for each in others if each.impact.verdict in verdicts and not each.impact.is_harmless]:
+            yield _finding(check, Severity.WARNING, affected, what, remedy)
+    if losing_data := [each for each in forecast.applications if each.data_paths]:
+        listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing_data)
+        text = f"a drain deletes the data of {listed}"
+        remedy = "back it up, or move it to a PersistentVolume"
+        yield Finding(
+            "EmptyDirData", Severity.WARNING, CLUSTER, text, remedy, workloads=tuple(each.name for each in losing_data)
+        )
     if outdated := [each for each in others if each.changes_revision]:
         yield _finding(
             "PendingRevision", Severity.WARNING, outdated, "restart with a newer pod template", "roll them out first"
@@ -44,44 +47,46 @@ def applications(situation: Situation) -> Iterator[Finding]:
     for each in others:
         if each.manual_step:
             text = f"{each.name} needs a manual step after a restart"
-            yield Finding("ManualStep", Severity.WARNING, CLUSTER, text, each.manual_step, "", (each.name,))
+            yield Finding("ManualStep", Severity.WARNING, CLUSTER, text, each.manual_step, workloads=(each.name,))
     for note in forecast.notes:
         remedy = f"to check your permissions: {suggest.orchestrator('doctor')}"
         yield Finding("ForecastIncomplete", Severity.NOTE, CLUSTER, note, remedy)
 
 
-def _finding(check: str, severity: Severity, found: Sequence[ApplicationForecast], what: str, remedy: str) -> Finding:
-    workloads = tuple(each.name for each in found)
+def _finding(
+    check: str, severity: Severity, affected: Sequence[ApplicationForecast], what: str, remedy: str
+) -> Finding:
+    workloads = tuple(each.name for each in affected)
     text = f"workloads that {what}: {names(workloads)}"
-    detail = "\n".join(f"{each.name}: {each.label}: {each.impact.why}" for each in found)
+    detail = "\n".join(f"{each.name}: {each.label}: {each.impact.why}" for each in affected)
     return Finding(check, severity, CLUSTER, text, remedy, detail, workloads)
 
 
-def room(situation: Situation) -> Iterator[Finding]:
+def spare_capacity(situation: Situation) -> Iterator[Finding]:
     """Find pods that cannot be scheduled elsewhere while their node is drained."""
     if situation.at_once:
         return  # that is nearly all pods, and no surprise
     pending: defaultdict[str, list[PodImpact]] = defaultdict(list)
-    for impact in (impact for each in situation.forecast.applications for impact in each.impacts):
-        if impact.pending and impact.verdict is not Verdict.STAYS and (impact.lacks or not impact.is_harmless):
-            pending[impact.node].append(impact)
+    for application in situation.forecast.applications:
+        for impact in application.impacts:
+            if impact.pending and impact.verdict is not Verdict.STAYS and (impact.lacks or not impact.is_harmless):
+                pending[impact.node].append(impact)
     for node, impacts in pending.items():
         if stuck := [impact for impact in impacts if not impact.lacks]:
-            text = f"{_so_many(stuck)} cannot run on any other node: {names(sorted(impact.name for impact in stuck))}"
+            text = f"{_pod_count(stuck)} cannot run on any other node: {names(sorted(impact.name for impact in stuck))}"
             remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
             yield Finding("NowhereToGo", Severity.WARNING, node, text, remedy)
-        if short := [impact for impact in impacts if impact.lacks]:
-            listed = sorted(f"{impact.name} ({', '.join(impact.lacks)})" for impact in short)
-            text = f"{_so_many(short)} will not fit on any other node: {names(listed)}"
+        if lacking_resources := [impact for impact in impacts if impact.lacks]:
+            listed = sorted(f"{impact.name} ({', '.join(impact.lacks)})" for impact in lacking_resources)
+            text = f"{_pod_count(lacking_resources)} will not fit on any other node: {names(listed)}"
             remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
             yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
 
 
-def _so_many(impacts: Sequence[PodImpact]) -> str:
-    return (
-        f"{'up to ' if any(impact.verdict is Verdict.UNKNOWN for impact in impacts) else ''}{len(impacts)} of its pods"
-    )
+def _pod_count(impacts: Sequence[PodImpact]) -> str:
+    is_estimate = any(impact.verdict is Verdict.UNKNOWN for impact in impacts)
+    return f"up to {len(impacts)} of its pods" if is_estimate else f"{len(impacts)} of its pods"
 
 
 #: The checks of this module, for `all_checks`.
-CHECKS = (applications, room)
+CHECKS = (applications, spare_capacity)

@@ -22,7 +22,8 @@ from orchestrator.text import NAMES, size
 from orchestrator.text import names as named
 
 #: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
-QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95
+QUOTA_WARNING = 0.8
+QUOTA_ERROR = 0.95
 #: The first version of Kubernetes whose kubeadm installs etcd 3.6.
 ETCD_36_SINCE = (1, 34)
 #: The components that packages install.
@@ -75,7 +76,8 @@ def nodes(situation: Situation) -> Iterator[Finding]:
 
 def etcd(situation: Situation) -> Iterator[Finding]:
     """Check members, quorum, alarms, sizes and versions."""
-    facts, control_planes = situation.etcd, situation.control_plane_hosts
+    facts = situation.etcd
+    control_planes = situation.control_plane_hosts
     static = any("etcd" in host.manifests for host in control_planes)
     if not facts.members:
         if static:
@@ -91,13 +93,15 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     for alarm in facts.alarms:
         remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
         yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
-    for trouble in members.find_problems(facts):
+    for problem in members.find_problems(facts):
         list_members = f"{_etcdctl(control_planes)} member list"
         remedy = f"repair that member first; check its log with `crictl logs`, and run:\n{list_members}"
-        if lost := next((m for m in facts.members if not m.started and m.label in trouble), None):
-            urls = ", ".join(lost.peer_urls)
-            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(control_planes)} member remove {lost.id:x}"
-        yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {trouble}", remedy)
+        if unstarted := next(
+            (member for member in facts.members if not member.started and member.label in problem), None
+        ):
+            urls = ", ".join(unstarted.peer_urls)
+            remedy = f"if {urls} failed to join, remove it:\n{_etcdctl(control_planes)} member remove {unstarted.id:x}"
+        yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", remedy)
     yield from _etcd_sizes(situation)
     if static:
         yield from _quorum(situation)
@@ -137,8 +141,8 @@ def _snapshot_command(host: HostFacts) -> str:
 def _quorum(situation: Situation) -> Iterator[Finding]:
     """Check that etcd keeps its quorum while one member restarts, because the upgrade restarts each one."""
     facts = situation.etcd
-    voters = {m.id for m in facts.members if not m.learner}
-    healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint, "it was not asked") == ""}
+    voters = {member.id for member in facts.members if not member.learner}
+    healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint) == ""}  # checked, and no error
     problem = members.may_stop_one(facts.members, healthy)
     if not problem or (len(voters) == 1 and voters <= healthy):
         return  # the finding SingleControlPlane covers a single member
@@ -189,27 +193,31 @@ def _etcd_versions(situation: Situation) -> Iterator[Finding]:
 # ---- version skew ---------------------------------------------------------------------------------------------------
 
 #: (node, component) -> its version.
-_Parts = dict[tuple[str, str], Component]
+_Components = dict[tuple[str, str], Component]
 
 
 def skew(situation: Situation) -> Iterator[Finding]:
     """Apply the version skew policy to the cluster as it is, and after each stage of the plan."""
-    now = _parts_now(situation)
-    present, stages = _violations(now), list(_stages(situation, now))
-    oldest = min((p.version.line for p in now.values() if p.component == "kube-apiserver"), default=(0, 0))
-    remaining = {(v.part.node, v.part.component) for v in (_violations(stages[-1][1]) if stages else present)}
-    for violation in present:
-        part, severity = violation.part, _severity(violation, Severity.ERROR)
+    running = _running_components(situation)
+    violations_now = _violations(running)
+    stages = list(_stages(situation, running))
+    final = running
+    if stages:
+        _, final = stages[-1]
+    unresolved = {(violation.part.node, violation.part.component) for violation in _violations(final)}
+    oldest_server = min((version.line for version in _api_server_versions(running).values()), default=(0, 0))
+    for violation in violations_now:
+        part = violation.part
+        severity = _severity(violation, Severity.ERROR)
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
-        if (
-            part.component == "kube-proxy"
-            and part.version.line > oldest
-            and (part.node, part.component) not in remaining
-        ):
+        proxy_is_ahead = part.component == "kube-proxy" and part.version.line > oldest_server
+        if proxy_is_ahead and (part.node, part.component) not in unresolved:
             # This is the normal state after a rollback, and must not block the next upgrade.
-            severity, remedy = Severity.WARNING, "this upgrade resolves the skew"
+            severity = Severity.WARNING
+            remedy = "this upgrade resolves the skew"
         yield Finding("Skew", severity, part.node, str(violation), remedy)
-    reported = {(v.part.node, v.part.component, v.allowed) for v in present}
+
+    reported = {(violation.part.node, violation.part.component, violation.allowed) for violation in violations_now}
     for stage, parts in stages:
         for violation in _violations(parts):
             key = (violation.part.node, violation.part.component, violation.allowed)
@@ -225,16 +233,16 @@ def _severity(violation: Violation, severity: Severity) -> Severity:
     return Severity.WARNING if violation.part.component == "kubectl" else severity
 
 
-def _parts_now(situation: Situation) -> _Parts:
+def _running_components(situation: Situation) -> _Components:
     """Return what runs. For an unreachable host, use the kubelet version that the API reports."""
-    parts = [part for host in situation.hosts.values() for part in _host_parts(host)]
+    parts = [part for host in situation.hosts.values() for part in _host_components(host)]
     unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
     kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
     parts += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
     return {(part.node, part.component): part for part in parts}
 
 
-def _stages(situation: Situation, parts: _Parts) -> Iterator[tuple[str, _Parts]]:
+def _stages(situation: Situation, parts: _Components) -> Iterator[tuple[str, _Components]]:
     """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
     # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
     all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
@@ -253,32 +261,34 @@ def _stages(situation: Situation, parts: _Parts) -> Iterator[tuple[str, _Parts]]
             yield f"with the workers at {hop.to}", parts
 
 
-def _upgraded(parts: _Parts, to: Version, nodes: set[str], components: tuple[str, ...]) -> _Parts:
+def _upgraded(parts: _Components, to: Version, nodes: set[str], components: tuple[str, ...]) -> _Components:
     """Return the parts with these components at `to`, or newer if they are newer already."""
-    return {
-        (node, component): Component(
-            component, node, max(part.version, to) if node in nodes and component in components else part.version
-        )
-        for (node, component), part in parts.items()
-    }
+    upgraded = dict(parts)
+    for (node, component), part in parts.items():
+        if node in nodes and component in components:
+            upgraded[node, component] = Component(component, node, max(part.version, to))
+    return upgraded
 
 
-def _violations(parts: _Parts) -> tuple[Violation, ...]:
+def _violations(parts: _Components) -> tuple[Violation, ...]:
     """Return violations of the policy, except components that are only newer than another node's API server."""
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
-    own = {part.node: part.version for part in parts.values() if part.component == "kube-apiserver"}
-    oldest = min(own.values(), default=None)
-    return tuple(
-        v
-        for v in violations(tuple(parts.values()))
-        if v.part.component == "kube-apiserver"
-        or oldest is None
-        or not (v.part.node in own and oldest.line < v.part.version.line <= own[v.part.node].line)
-    )
+    servers = _api_server_versions(parts)
+
+    def follows_local_server(part: Component) -> bool:
+        if part.component == "kube-apiserver" or part.node not in servers:
+            return False
+        return min(servers.values()).line < part.version.line <= servers[part.node].line
+
+    return tuple(each for each in violations(tuple(parts.values())) if not follows_local_server(each.part))
 
 
-def _host_parts(host: HostFacts) -> Iterator[Component]:
+def _api_server_versions(parts: _Components) -> dict[str, Version]:
+    return {part.node: part.version for part in parts.values() if part.component == "kube-apiserver"}
+
+
+def _host_components(host: HostFacts) -> Iterator[Component]:
     """Return what runs on a host. A static pod that does not run counts with the version of its manifest."""
     manifests = {name: manifest.version for name, manifest in host.manifests.items()}
     versions = {name: host.components.get(name) or manifests.get(name) for name in CONTROL_PLANE}
@@ -309,21 +319,8 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
 
 def pods(situation: Situation) -> Iterator[Finding]:
     """Find PDBs that allow no evictions, pods that a drain refuses, and workloads with one replica."""
-    moving = [p for p in situation.pods if p.node in situation.upgrading and not p.finished and not p.mirror]
-    lookup = Lookup(ClusterFacts((), tuple(situation.pods), workloads=tuple(situation.workloads)))
-    # A replacement that starts first can open a PDB.
-    harmless = {
-        impact.name for each in situation.forecast.applications for impact in each.impacts if impact.is_harmless
-    }
-    moved = {key for node in situation.forecast.handlings.values() for key, how in node.items() if how.moves_first}
-    evicted = [pod for pod in moving if not (pod.key in moved and pod.key in harmless)]
-    blocking = [
-        f"{b.key} ({b.healthy} ready, {b.needed} needed)"
-        for b in situation.budgets
-        if b.allowed <= 0 and any(b.covers(p) for p in evicted)
-        if situation.at_once or not opens_on_demand(lookup, b)
-    ]
-    if blocking:
+    moving = [pod for pod in situation.pods if pod.node in situation.upgrading and not pod.finished and not pod.mirror]
+    if blocking := list(_blocking_pdbs(situation, moving)):
         text = f"PDBs that currently allow no evictions: {named(blocking)}"
         remedy = "add replicas or relax the PDB; otherwise the drain waits until it times out"
         if situation.at_once:
@@ -334,14 +331,33 @@ def pods(situation: Situation) -> Iterator[Finding]:
     for node, refused in sorted(situation.refused_pods.items()):
         if refused:
             yield _refused(node, dict(sorted(refused.items())))
-    single = [
-        f"{w.kind} {w.namespace}/{w.name}"
-        for w in situation.workloads
-        if w.wanted == 1 and w.controller is None and w.kind in ("Deployment", "StatefulSet")
+    single_replica = [
+        f"{workload.kind} {workload.namespace}/{workload.name}"
+        for workload in situation.workloads
+        if workload.wanted == 1 and workload.controller is None and workload.kind in ("Deployment", "StatefulSet")
     ]
-    if single and situation.hops:
-        text = f"workloads with a single replica, which may be down while it is rescheduled: {named(single)}"
+    if single_replica and situation.hops:
+        text = f"workloads with a single replica, which may be down while it is rescheduled: {named(single_replica)}"
         yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica to avoid that")
+
+
+def _blocking_pdbs(situation: Situation, moving: list[Pod]) -> Iterator[str]:
+    """Describe each PDB that allows no evictions, and covers a pod that has to be evicted."""
+    # A pod whose replacement starts first is not blocked: the extra replica makes room in its PDB.
+    harmless: set[str] = set()
+    for application in situation.forecast.applications:
+        harmless.update(impact.name for impact in application.impacts if impact.is_harmless)
+    replaced_first: set[str] = set()
+    for handlings in situation.forecast.handlings.values():
+        replaced_first.update(key for key, handling in handlings.items() if handling.moves_first)
+    exempt = harmless & replaced_first
+    evicted = [pod for pod in moving if pod.key not in exempt]
+
+    lookup = Lookup(ClusterFacts((), tuple(situation.pods), workloads=tuple(situation.workloads)))
+    for budget in situation.budgets:
+        blocks = budget.allowed <= 0 and any(budget.covers(pod) for pod in evicted)
+        if blocks and (situation.at_once or not opens_on_demand(lookup, budget)):
+            yield f"{budget.key} ({budget.healthy} ready, {budget.needed} needed)"
 
 
 def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
@@ -358,9 +374,9 @@ def _at_once(situation: Situation, moving: list[Pod]) -> Iterator[Finding]:
         owner = owners.get((pod.controller.kind, pod.namespace, pod.controller.name)) or pod.controller
         return f"{owner.kind} {pod.namespace}/{owner.name}"
 
-    moved = [p for p in moving if p.controller is None or p.controller.kind != "DaemonSet"]
-    staying = {workload(p) for p in situation.pods if p.node not in leaving and p.node and p.ready}
-    down = sorted({workload(p) for p in moved if p.node in leaving} - staying)
+    moved = [pod for pod in moving if pod.controller is None or pod.controller.kind != "DaemonSet"]
+    staying = {workload(pod) for pod in situation.pods if pod.node not in leaving and pod.node and pod.ready}
+    down = sorted({workload(pod) for pod in moved if pod.node in leaving} - staying)
     effect = f"these workloads will be down: {named(down)}" if down else "every workload keeps some pods"
     text = f"drained at the same time, ignoring PDBs: {named(sorted(leaving))}; {effect}"
     detail = "\n".join(down) if len(down) > NAMES else ""

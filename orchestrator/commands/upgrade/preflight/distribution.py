@@ -14,7 +14,7 @@ GUIDE = "https://kubernetes.io/docs/tasks/administer-cluster/cluster-upgrade/"
 
 
 def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
-    """Return whether Cluster API manages the machines, or the components were installed without kubeadm."""
+    """Return what manages the cluster instead of kubeadm: Cluster API, or a manual installation. None for kubeadm."""
     # kubeadm runs the API server as a static pod, so the control plane hosts in `hosts` have its manifest.
     # Any other API servers on those hosts belong to workloads, such as tenant clusters.
     machines = [pair for host in hosts.values() for pair in host.machines.items()]
@@ -26,10 +26,10 @@ def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
             "in the management cluster, set the version in spec.topology of its Cluster, or in its KubeadmControlPlane "
             "and then in its MachineDeployments (https://cluster-api.sigs.k8s.io/tasks/upgrading-clusters)",
         )
-    bare = [h for h in hosts.values() if "kube-apiserver" in h.services]
-    if bare and not any("kube-apiserver" in h.manifests for h in hosts.values()):
-        evidence = f"{bare[0].node} runs an API server that has no manifest in /etc/kubernetes/manifests"
-    elif hosts and not any(h.manifests or h.kubeadm for h in hosts.values()):
+    with_server_process = [host for host in hosts.values() if "kube-apiserver" in host.services]
+    if with_server_process and not any("kube-apiserver" in host.manifests for host in hosts.values()):
+        evidence = f"{with_server_process[0].node} runs an API server that has no manifest in /etc/kubernetes/manifests"
+    elif hosts and not any(host.manifests or host.kubeadm for host in hosts.values()):
         evidence = f"none of {len(hosts)} hosts has kubeadm, or a manifest in /etc/kubernetes/manifests"
     else:
         return None

@@ -39,31 +39,34 @@ def manual_edits(situation: Situation) -> Iterator[Finding]:
     lost: dict[str, Sequence[Edit]] = {}
     unkeepable: dict[str, Sequence[Edit]] = {}
     for where, comparison in {**situation.edits.nodes, CLUSTER: situation.edits.addons}.items():
-        (kept if situation.keeps_edits else lost)[where] = comparison.keepable
+        if situation.keeps_edits:
+            kept[where] = comparison.keepable
+        else:
+            lost[where] = comparison.keepable
         unkeepable[where] = comparison.unkeepable
-    for where, edits in _shared(kept):
+    for where, edits in _group_by_nodes(kept):
         text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
         yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
-    for where, edits in _shared(lost):
-        yield from _lost(where, edits, KEEP_HINT)
-    for where, edits in _shared(unkeepable):
-        yield from _lost(where, edits, _unkeepable_hint(edits), ", which no patch can keep")
+    for where, edits in _group_by_nodes(lost):
+        yield from _loss_findings(where, edits, KEEP_HINT)
+    for where, edits in _group_by_nodes(unkeepable):
+        yield from _loss_findings(where, edits, _unkeepable_hint(edits), ", which no patch can keep")
 
 
-def _shared(by_place: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
+def _group_by_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
     """Group edits by the nodes that have them. Identical findings of several nodes are shown once."""
-    places: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
-    for where, edits in by_place.items():
+    nodes_with_edit: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+    for where, edits in by_node.items():
         for edit in edits:
-            places[edit.target, describe_edit(edit)].append(where)
-    for where, edits in by_place.items():
+            nodes_with_edit[edit.target, describe_edit(edit)].append(where)
+    for where, edits in by_node.items():
         groups: defaultdict[tuple[str, ...], list[Edit]] = defaultdict(list)
         for edit in edits:
-            groups[tuple(places[edit.target, describe_edit(edit)])].append(edit)
+            groups[tuple(nodes_with_edit[edit.target, describe_edit(edit)])].append(edit)
         yield from ((where, group) for group in groups.values())
 
 
-def _lost(where: str, edits: Sequence[Edit], remedy: str, remark: str = "") -> Iterator[Finding]:
+def _loss_findings(where: str, edits: Sequence[Edit], remedy: str, remark: str = "") -> Iterator[Finding]:
     if settings := [describe_edit(edit) for edit in edits if edit.target == KUBELET]:
         text = f"the upgrade will overwrite this node's own kubelet settings: {', '.join(settings)}"
         yield Finding("KubeletSettings", Severity.WARNING, where, text, remedy)
@@ -110,40 +113,41 @@ def data_settings(situation: Situation) -> Iterator[Finding]:
 
 
 def _lost_data_settings(situation: Situation, host: HostFacts, component: str) -> Iterator[str]:
-    now, flags = host.manifests[component], _DATA_FLAGS[component]
+    current = host.manifests[component]
+    flags = _DATA_FLAGS[component]
     document = situation.next_documents(host.node).get(component)
     if document is None:  # kubeadm did not say what it would write
-        yield from (f"--{flag}" for flag in flags if now.flag(flag) and flag not in situation.configuration)
+        yield from (f"--{flag}" for flag in flags if current.flag(flag) and flag not in situation.configuration)
         return
-    then = as_manifest(component, document)
-    if "etcd" not in host.manifests and not set(_etcd_servers(now)) & set(_etcd_servers(then)):
-        yield f"--etcd-servers={now.flag('etcd-servers')}"
+    planned = as_manifest(component, document)
+    if "etcd" not in host.manifests and not set(_etcd_servers(current)) & set(_etcd_servers(planned)):
+        yield f"--etcd-servers={current.flag('etcd-servers')}"
     for flag in flags:
-        value = now.flag(flag)
+        value = current.flag(flag)
         starts_encrypting = flag == _ENCRYPTION and not value
-        if value != then.flag(flag) and not starts_encrypting:
+        if value != planned.flag(flag) and not starts_encrypting:
             yield f"--{flag}={value}" if value else f"no --{flag}"
-        elif value and now.host_path(value) != then.host_path(value):
+        elif value and current.host_path(value) != planned.host_path(value):
             yield f"the volume with {value}"
-    if now.flag(_ENCRYPTION):
-        yield from _possible_kms_plugins(now, then)
+    if current.flag(_ENCRYPTION):
+        yield from _possible_kms_plugins(current, planned)
 
 
 def _etcd_servers(server: Manifest) -> list[str]:
     return server.flag("etcd-servers").split(",")
 
 
-def _possible_kms_plugins(now: Manifest, then: Manifest) -> Iterator[str]:
+def _possible_kms_plugins(current: Manifest, planned: Manifest) -> Iterator[str]:
     """Yield lost sidecars, and lost volumes that no flag refers to. Only the file with the keys names a KMS socket."""
     # Source: Kubernetes' documentation, "Using a KMS provider for data encryption".
-    staying = {container.get("name") for container in then.spec["containers"]}
-    for container in now.spec["containers"]:
-        if container is not now.container and container.get("name") not in staying:
+    planned_names = {container.get("name") for container in planned.spec["containers"]}
+    for container in current.spec["containers"]:
+        if container is not current.container and container.get("name") not in planned_names:
             yield f"the container {container.get('name')}, which may be a KMS plugin"
-    for inner, outer in now.mounts:
-        is_for_a_flag = any(f"{value}/".startswith(f"{inner}/") for _, value in now.flags)
-        if then.host_path(inner) != outer and not is_for_a_flag:
-            yield f"the volume at {inner}, which may contain a KMS plugin's socket"
+    for mount_path, host_path in current.mounts:
+        is_for_a_flag = any(f"{value}/".startswith(f"{mount_path}/") for _, value in current.flags)
+        if planned.host_path(mount_path) != host_path and not is_for_a_flag:
+            yield f"the volume at {mount_path}, which may contain a KMS plugin's socket"
 
 
 #: The checks of this module, for `all_checks`.

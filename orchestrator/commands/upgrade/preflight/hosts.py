@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import dataclass
 from statistics import median_low
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import running_trial
+from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, SYSTEM_VERIFICATION, Certificate
 from orchestrator.cluster.facts.limits import (
     CA_EXPIRY_WARNING_S,
@@ -15,7 +17,7 @@ from orchestrator.cluster.facts.limits import (
     CLOCK_ERROR_S,
     CLOCK_WARNING_S,
 )
-from orchestrator.cluster.facts.packages import KUBERNETES, AvailablePackages
+from orchestrator.cluster.facts.packages import AvailablePackages
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
@@ -34,26 +36,26 @@ CONTAINERD_DATA = "/var/lib/containerd"
 #: Source: Kubespray, `roles/kubernetes/node/templates/kubelet.env.v1beta1.j2`.
 KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 
-#: Where packages are downloaded to, and the command that deletes them.
-_CACHES = {
-    "apt": ("/var/cache/apt/archives", "`apt-get clean` and "),
-    "dnf": ("/var/cache/dnf", "`dnf clean packages` and "),
-}
-_FINISH = {"apt": "dpkg --configure -a && apt-get --fix-broken install", "dnf": "dnf remove --duplicates"}
+_PACKAGE_CACHES = {"apt": "/var/cache/apt/archives", "dnf": "/var/cache/dnf"}
+_CLEAN_COMMANDS = {"apt": "apt-get clean", "dnf": "dnf clean packages"}
+_MAX_VERSIONS_SHOWN = 3
+_REPAIR_COMMANDS = {"apt": "dpkg --configure -a && apt-get --fix-broken install", "dnf": "dnf remove --duplicates"}
 _NO_REPOSITORY = AvailablePackages({}, "no Kubernetes repository is configured")
 
 
-def known(situation: Situation) -> Iterator[Finding]:
+def unreachable_hosts(situation: Situation) -> Iterator[Finding]:
     """Find unreachable hosts."""
     control_planes = {node.name for node in situation.nodes if node.control_plane}
-    answering = [name for name in situation.upgrading if name not in situation.unreachable]
+    reachable = [name for name in situation.upgrading if name not in situation.unreachable]
     for name, (reason, hint) in sorted(situation.unreachable.items()):
-        upgraded, severity, remedy = name in situation.upgrading, Severity.FORBIDDEN, hint
+        upgraded = name in situation.upgrading
+        severity = Severity.FORBIDDEN
+        remedy = hint
         text = f"cannot check the host: {reason}"
         if name in control_planes:
             text += "; all control plane nodes must be checked, because no kubelet may be newer than an API server"
         elif upgraded:
-            if answering:
+            if reachable:
                 remedy += f"\nor upgrade the other nodes: --skip-node {name}"
         else:
             severity = Severity.WARNING
@@ -84,7 +86,9 @@ def repositories(situation: Situation) -> Iterator[Finding]:
             )
             yield Finding("PackageVersion", Severity.FORBIDDEN, CLUSTER, text, remedy)
     # If the next minor version's repository is unreachable, "nothing newer" would be a guess.
-    for host in situation.touched if situation.missing_minor else ():
+    if not situation.missing_minor:
+        return
+    for host in situation.touched:
         available = situation.available.get(host.node, {}).get(situation.missing_minor, _NO_REPOSITORY)
         if available.error and not available.absent:
             severity = Severity.WARNING if situation.hops else Severity.ERROR
@@ -96,18 +100,18 @@ def repositories(situation: Situation) -> Iterator[Finding]:
 def _offered(available: AvailablePackages) -> str:
     if available is _NO_REPOSITORY:
         return available.error
-    parts = [f"{version} without {' and '.join(names)}" for version, names in sorted(available.lacking.items())[-3:]]
-    return f"available: {', '.join([*(str(v) for v in sorted(available.versions)[-3:]), *parts]) or 'nothing'}"
+    offered = [str(version) for version in sorted(available.versions)[-_MAX_VERSIONS_SHOWN:]]
+    for version, missing_packages in sorted(available.lacking.items())[-_MAX_VERSIONS_SHOWN:]:
+        offered.append(f"{version} without {' and '.join(missing_packages)}")
+    return f"available: {', '.join(offered) or 'nothing'}"
 
 
 def keys(situation: Situation) -> Iterator[Finding]:
     """Find repository signing keys that expire soon. After that, apt refuses the repository."""
     for host in situation.touched:
-        expires = {
-            path: at
-            for available in situation.available.get(host.node, {}).values()
-            for path, at in available.keys.items()
-        }
+        expires: dict[str, float] = {}
+        for available in situation.available.get(host.node, {}).values():
+            expires.update(available.keys)
         newest = max((hop.to for hop in situation.hops), default=host.server or host.kubelet)
         yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
 
@@ -115,13 +119,13 @@ def keys(situation: Situation) -> Iterator[Finding]:
 def installed(situation: Situation) -> Iterator[Finding]:
     """Find packages that are held, half installed or missing."""
     for host in situation.touched:
-        if host.unfinished or not all(p.whole for p in host.packages.values()):
-            broken = [p.name for p in host.packages.values() if not p.whole]
+        if host.unfinished or not all(package.whole for package in host.packages.values()):
+            broken = [package.name for package in host.packages.values() if not package.whole]
             what = host.unfinished.strip().partition("\n")[0] or named(broken)
             text = f"{'rpm' if host.source == 'dnf' else 'dpkg'} has an unfinished installation: {what}"
-            remedy = f"run on the node: `{_FINISH[host.source]}`"
+            remedy = f"run on the node: `{_REPAIR_COMMANDS[host.source]}`"
             yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.unfinished)
-        missing = [name for name in KUBERNETES[:2] if name not in host.packages]
+        missing = [name for name in ("kubeadm", "kubelet") if name not in host.packages]
         if missing and host.source != "files":
             text = f"not installed from a package: {' and '.join(missing)}"
             remedy = (
@@ -133,37 +137,40 @@ def installed(situation: Situation) -> Iterator[Finding]:
             text = f"{named(host.read_only)} cannot be replaced: the file system is read-only"
             remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
             yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
-        for program, path in sorted(host.other_programs.items()):
-            text = f"{path} is used instead of the package's /usr/bin/{program}, and would not be upgraded"
+        for binary, path in sorted(host.other_programs.items()):
+            text = f"{path} is used instead of the package's /usr/bin/{binary}, and would not be upgraded"
             remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
             yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
-        if held := [p.name for p in host.packages.values() if p.held]:
+        if held := [package.name for package in host.packages.values() if package.held]:
             text = f"held packages: {', '.join(held)}; they will be held again after the upgrade"
             yield Finding("HeldPackages", Severity.NOTE, host.node, text, "")
 
 
 def ready(situation: Situation) -> Iterator[Finding]:
-    """Report what `system.readiness` found. `installed` reports half-installed packages."""
+    """Report what a reboot would break, and other work on the hosts. `installed` reports half-installed packages."""
     yield from (finding for finding in situation.readiness if finding.check != "UnfinishedPackages")
 
 
 def binaries(situation: Situation) -> Iterator[Finding]:
     """Find hosts that lack a binary that the upgrade will call there."""
     runtimes = {node.name: node.container_runtime for node in situation.nodes}
-    for host in situation.hosts.values() if situation.hops else ():
+    if not situation.hops:
+        return
+    for host in situation.hosts.values():
         upgrades_static_pods = host.control_plane and host.node in situation.upgrading
         if upgrades_static_pods and "kubectl" in host.missing_binaries:
             text = "kubectl is not installed, and the upgrade needs it to read and change kubeadm's configuration"
             remedy = f"install kubectl {host.server} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
-        pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")  # else: Runtime
+        # The finding Runtime reports a control plane node without containerd.
+        pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
         if "ctr" in host.missing_binaries and (pulls or host.node in situation.importing):
             text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
             remedy = f"install ctr on {host.node}, from the containerd package or archive"
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
 
 
-def gates(situation: Situation) -> Iterator[Finding]:
+def failing_health_checks(situation: Situation) -> Iterator[Finding]:
     """Report later health checks that are already failing."""
     for where, problems in situation.failing_gates.items():
         text = f"the upgrade would stop at a health check that is already failing: {'; '.join(problems)}"
@@ -187,8 +194,8 @@ def kubespray(situation: Situation) -> Iterator[Finding]:
 def images(situation: Situation) -> Iterator[Finding]:
     """Find images that a control plane node has yet to pull."""
     for name, wanted in sorted(situation.needed_images.items()):
-        there = situation.hosts[name].images | situation.imported_images
-        if missing := [image for image in wanted if image not in there]:
+        available_images = situation.hosts[name].images | situation.imported_images
+        if missing := [image for image in wanted if image not in available_images]:
             text = f"images to pull before any node is cordoned: {', '.join(missing)}"
             if later := [str(hop.to) for hop in situation.hops[1:]]:
                 text += f"; the images for {', '.join(later)} are not known yet"
@@ -202,37 +209,48 @@ def images(situation: Situation) -> Iterator[Finding]:
 # ---- disks ----------------------------------------------------------------------------------------------------------
 
 
+@dataclass(frozen=True, slots=True)
+class _SpaceNeed:
+    directory: str
+    size_bytes: int
+    purpose: str
+
+
 def disks(situation: Situation) -> Iterator[Finding]:
     """Check the free space for packages, images and kubeadm's copies."""
     for host in situation.touched:
-        needs = [("/", PACKAGES_BYTES, "binaries" if host.source == "files" else "packages")]
-        if host.source in _CACHES:
-            needs.append((_CACHES[host.source][0], PACKAGES_BYTES, "downloaded packages"))
-        if host.control_plane:
-            # Source: kubeadm copies the data directory before each upgrade of etcd, and never removes a copy.
-            data = sum(size_bytes for path, size_bytes in host.sizes_bytes.items() if path != BACKUPS)
-            copies = COPIES_BYTES + data * max(1, len(situation.hops))
-            directory = BACKUPS if BACKUPS in host.disks else "/etc/kubernetes"  # the first upgrade makes BACKUPS
-            needs.append((directory, copies, f"kubeadm's backups in {BACKUPS}"))
-            if any(image not in host.images for image in situation.needed_images.get(host.node, ())):
-                needs.append((CONTAINERD_DATA, IMAGES_BYTES * len(situation.hops), "images"))
-        free: dict[str, int] = {}
-        by_mount: defaultdict[str, list[tuple[int, str]]] = defaultdict(list)
-        for path, need, content in needs:  # directories of one file system share its free space
-            disk = host.disks.get(path) or host.disks.get("/")
+        free_bytes: dict[str, int] = {}
+        by_mount: defaultdict[str, list[_SpaceNeed]] = defaultdict(list)
+        for need in _space_needs(situation, host):  # directories of one file system share its free space
+            disk = host.disks.get(need.directory) or host.disks.get("/")
             mount = disk.mount if disk else "/"
-            free[mount] = disk.free_bytes if disk else 0
-            by_mount[mount].append((need, content))
-        for mount, parts in by_mount.items():
-            total = sum(need for need, _ in parts)
-            if free[mount] < total:
-                listed = ", ".join(f"{size(need)} for {content}" for need, content in parts)
-                text = f"{mount} has {size(free[mount])} free, but needs {size(total)}: {listed}"
-                clean = _CACHES.get(host.source, ("", ""))[1]
+            free_bytes[mount] = disk.free_bytes if disk else 0
+            by_mount[mount].append(need)
+        for mount, needs in by_mount.items():
+            total_bytes = sum(need.size_bytes for need in needs)
+            if free_bytes[mount] < total_bytes:
+                listed = ", ".join(f"{size(need.size_bytes)} for {need.purpose}" for need in needs)
+                text = f"{mount} has {size(free_bytes[mount])} free, but needs {size(total_bytes)}: {listed}"
+                clean = f"`{_CLEAN_COMMANDS[host.source]}` and " if host.source in _CLEAN_COMMANDS else ""
                 remedy = (
                     f"free up space with {clean}`journalctl --vacuum-size=200M`, or delete old backups in {BACKUPS}"
                 )
                 yield Finding("DiskSpace", Severity.ERROR, host.node, text, remedy)
+
+
+def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
+    yield _SpaceNeed("/", PACKAGES_BYTES, "binaries" if host.source == "files" else "packages")
+    if host.source in _PACKAGE_CACHES:
+        yield _SpaceNeed(_PACKAGE_CACHES[host.source], PACKAGES_BYTES, "downloaded packages")
+    if not host.control_plane:
+        return
+    # Source: kubeadm copies the data directory before each upgrade of etcd, and never removes a copy.
+    etcd_bytes = sum(size_bytes for path, size_bytes in host.sizes_bytes.items() if path != BACKUPS)
+    backup_bytes = COPIES_BYTES + etcd_bytes * max(1, len(situation.hops))
+    directory = BACKUPS if BACKUPS in host.disks else "/etc/kubernetes"  # the first upgrade creates BACKUPS
+    yield _SpaceNeed(directory, backup_bytes, f"kubeadm's backups in {BACKUPS}")
+    if any(image not in host.images for image in situation.needed_images.get(host.node, ())):
+        yield _SpaceNeed(CONTAINERD_DATA, IMAGES_BYTES * len(situation.hops), "images")
 
 
 # ---- kubeadm --------------------------------------------------------------------------------------------------------
@@ -240,7 +258,8 @@ def disks(situation: Situation) -> Iterator[Finding]:
 
 def kubeadm(situation: Situation) -> Iterator[Finding]:
     """Report kubeadm's own preflight checks, and manifests that kubeadm would overwrite."""
-    for name in [host.node for host in situation.touched] if situation.hops else ():
+    checked_nodes = [host.node for host in situation.touched] if situation.hops else []
+    for name in checked_nodes:
         errors, problem = situation.kubeadm_checks.get(name, ((), "the node was not checked"))
         for error in errors:
             if error.check == SYSTEM_VERIFICATION and situation.hosts[name].layout.container:
@@ -281,38 +300,43 @@ def certificates(situation: Situation) -> Iterator[Finding]:
         for certificate in host.certificates:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
             if not certificate.missing and certificate.expires is not None:
-                left_s = certificate.expires - situation.now
+                remaining_s = certificate.expires - situation.now
                 # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
                 skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
                 renewed = situation.renews and changes and not skipped
-                yield from _certificate(host.node, certificate, left_s, renewed=renewed)
+                yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
 
 
-def _certificate(node: str, certificate: Certificate, left_s: float, *, renewed: bool) -> Iterator[Finding]:
-    """Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA."""
+def _certificate(node: str, certificate: Certificate, remaining_s: float, *, renewed: bool) -> Iterator[Finding]:
+    """Report a certificate that has expired, or expires soon. `renewed`: kubeadm renews what it can on this node."""
+    # Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA.
     name = certificate.name
     if certificate.is_ca:
-        check, soon_s, text = "Authority", CA_EXPIRY_WARNING_S, f"the CA {name}"
+        check = "Authority"
+        warning_s = CA_EXPIRY_WARNING_S
+        text = f"the CA {name}"
         remedy = str(suggest.orchestrator("certificates replace-ca"))
     else:
-        check, soon_s, text = "Certificate", CERTIFICATE_EXPIRY_WARNING_S, f"the certificate {name}"
+        check = "Certificate"
+        warning_s = CERTIFICATE_EXPIRY_WARNING_S
+        text = f"the certificate {name}"
         remedy = str(suggest.orchestrator("certificates renew"))
         if certificate.external:
             remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
-    if left_s <= 0:
-        text += f" expired {-left_s / 86400:.0f} days ago"
+    if remaining_s <= 0:
+        text += f" expired {-remaining_s / 86400:.0f} days ago"
         yield Finding(f"{check}Ended", Severity.FORBIDDEN, node, text, remedy)
-    elif left_s < soon_s and (certificate.is_ca or certificate.external or not renewed):
-        text += f" expires in {left_s / 86400:.0f} days, and this upgrade does not renew it"
+    elif remaining_s < warning_s and (certificate.is_ca or certificate.external or not renewed):
+        text += f" expires in {remaining_s / 86400:.0f} days, and this upgrade does not renew it"
         yield Finding(f"{check}Ends", Severity.WARNING, node, text, remedy)
 
 
 def clocks(situation: Situation) -> Iterator[Finding]:
     """Compare all clocks, including this machine's, with their median. Certificates, tokens and leases need them."""
-    middle_s = median_low([0.0, *situation.clocks.values()])
+    median_s = median_low([0.0, *situation.clocks.values()])
     hosts = [(name, "the clock", offset_s) for name, offset_s in sorted(situation.clocks.items())]
     for where, clock, offset_s in [*hosts, (CLUSTER, "this machine's clock", 0.0)]:
-        distance_s = offset_s - middle_s
+        distance_s = offset_s - median_s
         if abs(distance_s) > CLOCK_WARNING_S:
             severity = Severity.ERROR if abs(distance_s) > CLOCK_ERROR_S else Severity.WARNING
             text = f"{clock} is {elapsed(abs(distance_s))} {'ahead of' if distance_s > 0 else 'behind'} most others"
@@ -322,13 +346,13 @@ def clocks(situation: Situation) -> Iterator[Finding]:
 
 #: The checks of this module, for `all_checks`.
 CHECKS = (
-    known,
+    unreachable_hosts,
     repositories,
     keys,
     installed,
     ready,
     binaries,
-    gates,
+    failing_health_checks,
     kubespray,
     images,
     disks,

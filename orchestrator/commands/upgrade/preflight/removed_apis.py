@@ -69,7 +69,8 @@ FLAGS: Mapping[str, Mapping[int, tuple[str, ...]]] = {
 
 #: This minor version of Kubernetes 1 has an etcd without any `--experimental-` flag: all got another name, or became an
 #: entry of `--feature-gates`. Source: etcd's upgrade guide to 3.7, "Flags removed".
-EXPERIMENTAL, EXPERIMENTAL_UNTIL = "--experimental-", 37
+EXPERIMENTAL = "--experimental-"
+EXPERIMENTAL_UNTIL = 37
 
 #: Flags that kubeadm removes from `/var/lib/kubelet/kubeadm-flags.env`, and the only minor version that does.
 #: Source: `phases/upgrade/postupgrade.go` of kubeadm 1.35; 1.36 takes out none (kubernetes#135807).
@@ -263,9 +264,9 @@ UNREADABLE: Mapping[int, tuple[str, ...]] = {
 }
 
 
-def unreadable(now: Version, target: Version) -> tuple[RemovedFeature, ...]:
+def unreadable_kinds(current: Version, target: Version) -> tuple[RemovedFeature, ...]:
     """Return the kinds of objects that must be deleted before the upgrade."""
-    removed = {name: since for since, names in _between(UNREADABLE, now, target) for name in names}
+    removed = {name: since for since, names in _between(UNREADABLE, current, target) for name in names}
     return tuple(RemovedFeature(name, f"1.{since}") for name, since in removed.items())
 
 
@@ -275,34 +276,38 @@ def flags(arguments: Iterable[str], target: Version, component: str = "kubelet")
     removed = FLAGS.get(component, {})
     if component == "etcd":
         removed = {EXPERIMENTAL_UNTIL: tuple(name for name in names if name.startswith(EXPERIMENTAL)), **removed}
-    return _removed(names, removed, target)
+    return _listed_up_to(names, removed, target)
 
 
 def gates(values: Mapping[str, bool], target: Version, *, kubeadm: bool = False) -> tuple[RemovedFeature, ...]:
     """Return the feature gates with which components do not start at `target`, or those of `kubeadm` itself."""
     if kubeadm:
-        return _removed(values, KUBEADM_GATES, target)
-    removed = _removed(values, GATES, target)
-    gone = {gate.name for gate in removed}
-    locked = (replace(gate, locked=gate.name not in LOCKED_TO_FALSE) for gate in _removed(values, LOCKED, target))
-    return (*removed, *(gate for gate in locked if gate.name not in gone and values[gate.name] is not gate.locked))
+        return _listed_up_to(values, KUBEADM_GATES, target)
+    rejected = list(_listed_up_to(values, GATES, target))
+    removed_names = {gate.name for gate in rejected}
+    for gate in _listed_up_to(values, LOCKED, target):
+        locked_value = gate.name not in LOCKED_TO_FALSE
+        if gate.name not in removed_names and values[gate.name] is not locked_value:
+            rejected.append(replace(gate, locked=locked_value))
+    return tuple(rejected)
 
 
 def apis(names: Iterable[str], target: Version) -> tuple[RemovedFeature, ...]:
     """Return the API versions, or their resources, that are not served at `target`."""
     removed = []
     for name in dict.fromkeys(names):
-        keys = (name, "/".join(name.split("/")[:2]))
-        versions = ((since, APIS[since][key]) for since in sorted(APIS) for key in keys if key in APIS[since])
-        since, instead = next(versions, (0, ""))
-        if since and (1, since) <= target.line:
-            removed.append(RemovedFeature(name, f"1.{since}", instead))
+        group_version = "/".join(name.split("/")[:2])
+        for since, replacements in sorted(APIS.items()):
+            key = name if name in replacements else group_version
+            if key in replacements and (1, since) <= target.line:
+                removed.append(RemovedFeature(name, f"1.{since}", instead=replacements[key]))
+                break
     return tuple(removed)
 
 
-def until(now: Version, target: Version) -> tuple[str, ...]:
-    """Return the API versions that are served at `now`, and not at `target`."""
-    return tuple(name for _, names in _between(APIS, now, target) for name in names)
+def apis_removed_between(current: Version, target: Version) -> tuple[str, ...]:
+    """Return the API versions that are served at `current`, and not at `target`."""
+    return tuple(name for _, names in _between(APIS, current, target) for name in names)
 
 
 def flag_name(argument: str) -> str:
@@ -310,12 +315,17 @@ def flag_name(argument: str) -> str:
     return argument.partition("=")[0].replace("_", "-")
 
 
-def _between(lists: Mapping[int, Iterable[str]], now: Version, target: Version) -> list[tuple[int, Iterable[str]]]:
-    """Return the lists of the minor versions after `now`, up to `target`."""
-    return [(since, lists[since]) for since in sorted(lists) if now.line < (1, since) <= target.line]
+def _between(lists: Mapping[int, Iterable[str]], current: Version, target: Version) -> list[tuple[int, Iterable[str]]]:
+    """Return the lists of the minor versions after `current`, up to `target`."""
+    return [(since, lists[since]) for since in sorted(lists) if current.line < (1, since) <= target.line]
 
 
-def _removed(names: Iterable[str], lists: Mapping[int, tuple[str, ...]], target: Version) -> tuple[RemovedFeature, ...]:
+def _listed_up_to(
+    names: Iterable[str], lists: Mapping[int, tuple[str, ...]], target: Version
+) -> tuple[RemovedFeature, ...]:
     """Return those of `names` that are in the lists up to `target`, in the order of `names`."""
-    removed = {name: f"1.{since}" for since, gone in lists.items() if (1, since) <= target.line for name in gone}
-    return tuple(RemovedFeature(name, removed[name]) for name in dict.fromkeys(names) if name in removed)
+    listed_since: dict[str, str] = {}
+    for since, listed in lists.items():
+        if (1, since) <= target.line:
+            listed_since.update(dict.fromkeys(listed, f"1.{since}"))
+    return tuple(RemovedFeature(name, listed_since[name]) for name in dict.fromkeys(names) if name in listed_since)

@@ -30,6 +30,7 @@ KUBEADM_MAP = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
 _SELINUX_MOUNT = (1, 37)
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
+#: `--name` or `--name=value` in an environment file.
 _FLAG = re.compile(r"(?<![\w-])--[a-zA-Z][\w-]*(?:=[^\s\"']*)?")
 #: Section of ClusterConfiguration -> component.
 _SECTIONS = {
@@ -48,13 +49,13 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
     if target is None:
         return
     for host in situation.touched:
-        places = _kubelet_flags(host)
-        for removed in removed_apis.flags(places, target):
-            where = places[removed.name]
-            if where == [KUBELET_ENV] and _cleaned(situation, host, removed.name):
+        locations = _kubelet_flags(host)
+        for removed in removed_apis.flags(locations, target):
+            where = locations[removed.name]
+            if where == [KUBELET_ENV] and _kubeadm_removes_flag(situation, host, removed.name):
                 continue
             remedy = f"remove {removed.name} from {' and '.join(where)} on {host.node}"
-            yield _removed("RemovedFlags", host.node, "kubelet flag", removed, remedy)
+            yield _removal_finding("RemovedFlags", host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
             path = host.layout.kubelet_config
             text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
@@ -73,31 +74,31 @@ def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> It
     for removed in removed_apis.gates({**configured, **in_flags}, target):
         if removed.name in in_flags:
             files = [path for path, gates in in_files.items() if removed.name in gates]
-            place = f"{' and '.join(files) or _UNIT} on {host.node}"
+            location = f"{' and '.join(files) or _UNIT} on {host.node}"
         elif situation.keeps_edits and removed.name not in _cluster_gates(situation):
-            place = f"{host.layout.kubelet_config} on {host.node}"
+            location = f"{host.layout.kubelet_config} on {host.node}"
         else:
-            place = _kubelet_config_place(host)
-        remedy = f"remove {removed.name} from {place}"
-        yield _removed("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
+            location = _kubelet_config_location(host)
+        remedy = f"remove {removed.name} from {location}"
+        yield _removal_finding("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
 
 
 def _cluster_gates(situation: Situation) -> Mapping[str, bool]:
-    return (_mapping(situation.kubelet or "") or {}).get("featureGates") or {}
+    return (_parse_mapping(situation.kubelet or "") or {}).get("featureGates") or {}
 
 
 def _reads_kubeadm_config(host: HostFacts) -> bool:
     return host.layout.kubelet_config == KUBELET_CONFIG
 
 
-def _kubelet_config_place(host: HostFacts) -> str:
+def _kubelet_config_location(host: HostFacts) -> str:
     """Return where a setting has to be changed so that the host's kubelet has it after the upgrade."""
     if _reads_kubeadm_config(host):
         return f"the kubelet ConfigMap: {KUBELET_MAP}"
     return f"{host.layout.kubelet_config} on {host.node}"
 
 
-def _cleaned(situation: Situation, host: HostFacts, flag: str) -> bool:
+def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> bool:
     """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
     version = removed_apis.CLEANED.get(flag)
     return any(hop.to.line == version and (hop.workers or host.control_plane) for hop in situation.hops)
@@ -106,10 +107,12 @@ def _cleaned(situation: Situation, host: HostFacts, flag: str) -> bool:
 def proxies(situation: Situation) -> Iterator[Finding]:
     """Find feature gates with which the new kube-proxy would not start."""
     # Source: kubeadm does not change the ConfigMap; kube-proxy 1.36 exits with "unrecognized feature gate".
-    gates = (_mapping(situation.proxy or "") or {}).get("featureGates") or {}
-    for removed in removed_apis.gates(gates, situation.target) if situation.target else ():
+    gates = (_parse_mapping(situation.proxy or "") or {}).get("featureGates") or {}
+    if situation.target is None:
+        return
+    for removed in removed_apis.gates(gates, situation.target):
         remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
-        yield _removed("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
+        yield _removal_finding("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
 
 
 def components(situation: Situation) -> Iterator[Finding]:
@@ -117,7 +120,7 @@ def components(situation: Situation) -> Iterator[Finding]:
     target = situation.target
     if target is None:
         return
-    configuration = _mapping(situation.configuration) or {}
+    configuration = _parse_mapping(situation.configuration) or {}
     if not configuration:
         text = "kubeadm's ClusterConfiguration is missing or invalid, and kubeadm cannot upgrade without it"
         remedy = (
@@ -126,19 +129,19 @@ def components(situation: Situation) -> Iterator[Finding]:
         )
         yield Finding("ClusterConfiguration", Severity.ERROR, CLUSTER, text, remedy)
     for removed in removed_apis.gates(configuration.get("featureGates") or {}, target, kubeadm=True):
-        yield _removed("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
+        yield _removal_finding("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
     reported: set[tuple[str, str]] = set()
     for section, component in _SECTIONS.items():
         arguments = _extra_args((configuration.get(section) or {}).get("extraArgs"))
         for check, kind, removed in _removed_from(component, arguments, target):
             reported.add((component, removed.name))
-            yield _removed(check, CLUSTER, kind, removed, _remove_hint(removed))
+            yield _removal_finding(check, CLUSTER, kind, removed, _remove_hint(removed))
     for host in situation.touched:
         for component in CONTROL_PLANE:
             for check, kind, removed in _removed_from(component, _arguments(host.manifests.get(component)), target):
                 if (component, removed.name) not in reported:
                     where = f"remove {removed.name} from /etc/kubernetes/manifests/{component}.yaml on {host.node}"
-                    yield _removed(check, host.node, kind, removed, where)
+                    yield _removal_finding(check, host.node, kind, removed, where)
 
 
 def _remove_hint(removed: RemovedFeature) -> str:
@@ -156,10 +159,11 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
         yield "RemovedFlags", f"API version in --runtime-config of {component}", removed
 
 
-def _removed(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
+def _removal_finding(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
     text = f"{kind} {removed.name} was removed in {removed.since}, and the new version will not start with it"
     if removed.locked is not None:
-        check, (value, other) = "LockedFeatureGates", ("true", "false") if removed.locked else ("false", "true")
+        check = "LockedFeatureGates"
+        value, other = ("true", "false") if removed.locked else ("false", "true")
         text = f"{kind} {removed.name}={other} prevents the new version from starting"
         text += f": it is locked to {value} since {removed.since}"
     return Finding(check, Severity.ERROR, where, text, remedy)
@@ -167,14 +171,14 @@ def _removed(check: str, where: str, kind: str, removed: RemovedFeature, remedy:
 
 def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
     """Return flag of the kubelet -> the files that set it, and the command line."""
-    places: dict[str, list[str]] = {}
+    locations: dict[str, list[str]] = {}
     for path in host.layout.kubelet_env_files:
         for flag in _flags_in(host.files.get(path, "")):
-            places.setdefault(flag_name(flag), []).append(path)
+            locations.setdefault(flag_name(flag), []).append(path)
     for argument in host.arguments:
         if argument.startswith("--"):
-            places.setdefault(flag_name(argument), [_UNIT])
-    return places
+            locations.setdefault(flag_name(argument), [_UNIT])
+    return locations
 
 
 def _flags_in(environment_file: str) -> list[str]:
@@ -188,9 +192,12 @@ def _gates(arguments: Iterable[str]) -> dict[str, bool]:
 
 def _switches(arguments: Iterable[str], flag: str) -> dict[str, bool]:
     """Return the names and values in a flag such as `--feature-gates=A=true,B=false`."""
-    values = [a.partition("=")[2] for a in arguments if flag_name(a) == flag]
-    pairs = (pair.partition("=") for value in values for pair in value.split(",") if pair)
-    return {name.strip(): value.strip().lower() in ("true", "t", "1") for name, _, value in pairs}
+    values = [argument.partition("=")[2] for argument in arguments if flag_name(argument) == flag]
+    switches = {}
+    for item in filter(None, ",".join(values).split(",")):
+        name, _, value = item.partition("=")
+        switches[name.strip()] = value.strip().lower() in ("true", "t", "1")
+    return switches
 
 
 def _arguments(manifest: Manifest | None) -> list[str]:
@@ -203,29 +210,35 @@ def _extra_args(arguments: Any) -> list[str]:
     # Source: `extraArgs` is a mapping in kubeadm.k8s.io/v1beta3, and a list of names and values in v1beta4.
     if isinstance(arguments, dict):
         return [f"--{name}={value}" for name, value in arguments.items()]
-    return [f"--{a.get('name')}={a.get('value')}" for a in arguments or () if isinstance(a, dict)]
+    return [
+        f"--{argument.get('name')}={argument.get('value')}"
+        for argument in arguments or ()
+        if isinstance(argument, dict)
+    ]
 
 
 def _kubelet_config(host: HostFacts) -> Mapping[str, Any] | None:
     """Return the kubelet's configuration; empty without one, None if it is not valid YAML."""
-    return _mapping(host.files.get(host.layout.kubelet_config, ""))
+    return _parse_mapping(host.files.get(host.layout.kubelet_config, ""))
 
 
 def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, Any]:
     """Return the configuration of the new kubelet: the one that kubeadm will write, or else the host's own."""
     if KUBELET in (planned := situation.next_documents(host.node)):
         return planned[KUBELET]
-    of_cluster = _mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
+    of_cluster = _parse_mapping(situation.kubelet or "") if _reads_kubeadm_config(host) else None
     return of_cluster or _kubelet_config(host) or {}
 
 
 @cache  # several checks read the same text, and most nodes have the same one
-def _mapping(text: str) -> Mapping[str, Any] | None:
+def _parse_mapping(text: str) -> Mapping[str, Any] | None:
     try:
         content = yaml.safe_load(text)
     except yaml.YAMLError:
         return None
-    return content if isinstance(content, dict) else None if content else {}
+    if not content:
+        return {}
+    return content if isinstance(content, dict) else None
 
 
 # ---- etcd's manifest ------------------------------------------------------------------------------------------------
@@ -235,22 +248,24 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     """Find flags that etcd has removed, in kubeadm's configuration and among the manual edits."""
     if situation.target is None:
         return
-    local = ((_mapping(situation.configuration) or {}).get("etcd") or {}).get("local") or {}
+    local = ((_parse_mapping(situation.configuration) or {}).get("etcd") or {}).get("local") or {}
     for removed in removed_apis.flags(_extra_args(local.get("extraArgs")), situation.target, "etcd"):
-        yield _removed("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
-    for node, comparison in situation.edits.nodes.items() if situation.keeps_edits else ():
+        yield _removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
+    if not situation.keeps_edits:
+        return
+    for node, comparison in situation.edits.nodes.items():
         kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
         for removed in removed_apis.flags(kept, situation.target, "etcd"):
             remedy = f"remove {removed.name} from /etc/kubernetes/manifests/etcd.yaml on {node}"
-            yield _removed("RemovedFlags", node, "etcd flag", removed, remedy)
+            yield _removal_finding("RemovedFlags", node, "etcd flag", removed, remedy)
 
 
 def etcd_data(situation: Situation) -> Iterator[Finding]:
     """Find etcd members that kubeadm would start on a stale data directory, which would lose all later changes."""
     # Source: kubeadm 1.37, `performEtcdStaticPodUpgrade`: the manifest is rewritten for each version, with
     # `etcd.local.dataDir`. Kubernetes' guide to restore etcd changes only the volume in the manifest.
-    for node, (text, remedy) in situation.misplaced_data.items() if situation.hops else ():
-        if node in situation.upgrading:
+    for node, (text, remedy) in situation.misplaced_data.items():
+        if situation.hops and node in situation.upgrading:
             yield Finding("EtcdData", Severity.FORBIDDEN, node, text, remedy)
 
 
@@ -263,12 +278,12 @@ def apis(situation: Situation) -> Iterator[Finding]:
     target = situation.target
     if target is None:
         return
-    hidden = {
+    inputs = {
         "the deprecated APIs that clients request (/metrics of the API server)": situation.deprecated_requests,
         "the API versions in which objects were written (list permission)": situation.removed_api_uses,
         "the number of objects that the new version cannot read (/metrics)": situation.unreadable_objects,
     }
-    for content in [content for content, facts in hidden.items() if facts is None]:
+    for content in [content for content, facts in inputs.items() if facts is None]:
         text = f"cannot check for removed APIs: you are not allowed to read {content}"
         remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
         yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
@@ -311,7 +326,7 @@ def _requested(request: str, target: Version) -> Finding:
 # ---- what the kubelet needs to start --------------------------------------------------------------------------------
 
 
-def starts(situation: Situation) -> Iterator[Finding]:
+def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
     """Check swap, cgroups and the container runtime: the new kubelet may refuse to start."""
     target = situation.target
     if target is None:
@@ -323,7 +338,7 @@ def starts(situation: Situation) -> Iterator[Finding]:
             # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
             remedy = (
                 "run `swapoff -a && systemctl mask swap.target` on the node\n"
-                f"or set `failSwapOn: false` in {_kubelet_config_place(host)}"
+                f"or set `failSwapOn: false` in {_kubelet_config_location(host)}"
             )
             yield Finding("SwapOn", Severity.ERROR, host.node, text, remedy)
         runtime = runtimes.get(host.node, "")
@@ -348,7 +363,7 @@ def starts(situation: Situation) -> Iterator[Finding]:
 
 def _disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> bool:
     """Return whether a setting that defaults to true will be off, by the kubelet's flag or else its configuration."""
-    values = [a.partition("=")[2] for a in host.arguments if flag_name(a) == flag]
+    values = [argument.partition("=")[2] for argument in host.arguments if flag_name(argument) == flag]
     if values:
         return values[-1].lower() in ("false", "f", "0")
     return _next_kubelet_config(situation, host).get(key) is False
@@ -362,7 +377,7 @@ def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Findin
         text = "the host uses cgroup v1, which Kubernetes has deprecated"
         return Finding("CgroupV1", Severity.WARNING, host.node, text, remedy)
     text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
-    remedy += f"\nor set `failCgroupV1: false` in {_kubelet_config_place(host)}"
+    remedy += f"\nor set `failCgroupV1: false` in {_kubelet_config_location(host)}"
     return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
 
 
@@ -383,4 +398,4 @@ def selinux(situation: Situation) -> Iterator[Finding]:
 
 
 #: The checks of this module, for `all_checks`.
-CHECKS = (kubelets, components, proxies, etcd, etcd_data, apis, starts, selinux)
+CHECKS = (kubelets, components, proxies, etcd, etcd_data, apis, kubelet_requirements, selinux)

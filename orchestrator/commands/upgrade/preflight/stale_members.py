@@ -57,11 +57,13 @@ def findings(etcd: EtcdFacts, survey: MembershipSurvey, commands: RepairCommands
         for host, membership in survey.by_host.items()
         if membership.member_id in wanted_ids
     }
-    remedy = _remedy(etcd, [difference for found in differences.values() for difference in found], commands)
-    for host, found in differences.items():
-        if found:
+    remedy = _remedy(
+        etcd, [difference for host_differences in differences.values() for difference in host_differences], commands
+    )
+    for host, host_differences in differences.items():
+        if host_differences:
             text = "etcd's database has a stale member list. etcd 3.5 ignores it, but 3.6 would use it and may fail"
-            yield Finding(CHECK, Severity.ERROR, host, text, remedy, "\n".join(each.text for each in found))
+            yield Finding(CHECK, Severity.ERROR, host, text, remedy, "\n".join(each.text for each in host_differences))
 
     checked_ids = {membership.member_id for membership in survey.by_host.values()}
     if unchecked := [member.label for member in members if member.id not in checked_ids]:

@@ -49,19 +49,23 @@ def warn_about_gate(reader: ClusterReader, node: str, others: Iterable[str], say
             say(f"warning: after {node} is rolled back, the run will wait for the API server on {other}: {problem}")
 
 
-def check_kubelets(nodes: Iterable[Node], to: Version, who: str) -> None:
+def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
     """Raise if kubelets of these nodes would be newer than an API server of that version."""
-    newer = [f"{n.name} ({n.kubelet_version})" for n in nodes if (v := parse(n.kubelet_version)) and v.line > to.line]
+    newer = []
+    for node in nodes:
+        version = parse(node.kubelet_version)
+        if version and version.line > to.line:
+            newer.append(f"{node.name} ({node.kubelet_version})")
     if newer:
         raise Refused(
-            f"cannot roll back {who} to {to}: these kubelets would be newer than the API server: {names(newer, 10)}",
+            f"cannot roll back {what} to {to}: these kubelets would be newer than the API server: {names(newer, 10)}",
             remedy=f"continue the upgrade instead: {suggest.orchestrator('upgrade apply')}",
         )
 
 
-def check_spare_programs(host: HostFacts, to: Version) -> None:
+def check_old_binaries(host: HostFacts, to: Version) -> None:
     """Raise if a host without packages no longer has the binaries of that version."""
-    changed = [name for name, program in host.packages.items() if program.version != to]
+    changed = [name for name, binary in host.packages.items() if binary.version != to]
     missing = [name for name in changed if (name, str(to)) not in host.spare_programs]
     if host.source == "files" and missing:
         raise Refused(

@@ -70,12 +70,13 @@ def rollback(
     choice = SettingsChoice(keep_settings, accepted, node)
     app = application(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
+    detour_was_given = any(argument.option == "--detour" for argument in typed_arguments())
     prepared = rollbacks.prepare(
         app,
         node,
         flags=drain_params(drains),
         drain_timeout_s=timeout_s,
-        detour=detour if any(argument.option == "--detour" for argument in typed_arguments()) else None,
+        detour=detour if detour_was_given else None,
         hooks=read_hooks(hooks),
         choice=choice,
         say=say,

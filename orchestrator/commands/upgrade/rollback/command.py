@@ -20,7 +20,7 @@ from orchestrator.commands.upgrade.rollback.checks import (
     MISSING_KUBECTL,
     check_kubectl,
     check_kubelets,
-    check_spare_programs,
+    check_old_binaries,
     read_control_plane,
     warn_about_gate,
 )
@@ -76,15 +76,17 @@ def prepare(
     try:
         if app.settings.dry_run is DryRun.NONE:
             app.check_not_locked()
-        nodes, down = reader.nodes(), None
+        nodes = reader.nodes()
+        api_error = None
     except ApiUnreachable as err:
         if not node:
             err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
             raise
-        nodes, down = (), err
+        nodes = ()
+        api_error = err
     app.machines.add_nodes(nodes)
-    if not down:
-        refuse_unfinished(reader, _COMMAND, _concerned(nodes, node), nodes)
+    if not api_error:
+        refuse_unfinished(reader, _COMMAND, _nodes_to_roll_back(nodes, node), nodes)
     control_planes = [n.name for n in nodes if n.control_plane]
     address = find_address(reader, control_planes, app.session.server) if len(control_planes) > 1 else None
     name = runs.plan_name("rollback", app.clock.wall())
@@ -92,11 +94,11 @@ def prepare(
     is_control_plane = node in control_planes
     if not node or (is_control_plane and configured_trial(reader.kubeadm_configuration())):
         to, plan = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
-        return PreparedRollback(to, plan, (), address)
-    if of_services := services.prepare(app, node, None if down else nodes, options, say):
-        to, plan, address = of_services
-        return PreparedRollback(to, plan, (), address)
-    cached = load_cached_cluster(app, node, down, say) if down else None
+        return PreparedRollback(to, plan, losses=(), api_address=address)
+    if service_rollback := services.prepare(app, node, None if api_error else nodes, options, say):
+        to, plan, address = service_rollback
+        return PreparedRollback(to, plan, losses=(), api_address=address)
+    cached = load_cached_cluster(app, node, api_error, say) if api_error else None
     return _prepare_node(app, node, cached.nodes if cached else nodes, cached, options, choice, say)
 
 
@@ -117,19 +119,19 @@ def _prepare_node(
         raise BadUsage(f'node "{node}" not found', remedy=f"the nodes are {', '.join(by_name)}")
     if cached:
         refuse_unfinished(reader, _COMMAND, [node])
-    host, kept, to = _target(reader, node, nodes, cached=cached is not None)
+    host, target, to = _read_target(reader, node, nodes, cached=cached is not None)
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
         if cached.unseen:
             say(f"warning: cannot reach {', '.join(cached.unseen)}; make sure that no kubelet there is newer than {to}")
-    if kept and kept.only_etcd and _needs_old_data(host, kept, etcd):
+    if target and target.only_etcd and _needs_old_data(host, target, etcd):
         say(f"etcd on {node} keeps its version, because downgrading it would lose data")
-        kept = kept.without_etcd()
-    _check_data_directory(reader, host, kept)
-    check_spare_programs(host, to)
-    data, losses = _old_data(reader, host, kept, etcd)
-    manifests = read_manifests(reader, node, to, sorted(kept.files.values()) if kept else ())
+        target = target.without_etcd()
+    _check_data_directory(reader, host, target)
+    check_old_binaries(host, to)
+    data, losses = _old_data(reader, host, target, etcd)
+    manifests = read_manifests(reader, node, to, sorted(target.files.values()) if target else ())
     check_decryption(app, manifests, choice, say, data=data)
     check_settings(reader, manifests, choice, say)
     missing_images = manifests.missing_images()
@@ -137,6 +139,7 @@ def _prepare_node(
         say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
     others = [n for n in control_planes if n != node]
     warn_about_gate(reader, node, others, say)
+    others_have_old_version = all(_api_server_version(reader, other) == to for other in others)
     request = RollbackRequest(
         name=options.name,
         owner=app.owner,
@@ -145,9 +148,9 @@ def _prepare_node(
         flags=options.flags,
         drain_timeout_s=options.drain_timeout_s,
         data=data,
-        snapshot=bool(etcd.statuses),
-        etcd=str(kept.etcd or "") if kept else "",
-        settings=all(parse_api(reader.ask(n, queries.API, "0"))[1] == to for n in others),
+        takes_snapshot=bool(etcd.statuses),
+        etcd=str(target.etcd or "") if target else "",
+        updates_kubeadm_config=others_have_old_version,
         packages=host.source != "files",
         api_down=bool(cached),
         hooks=options.hooks,
@@ -156,20 +159,25 @@ def _prepare_node(
         keep_settings=choice.keeps,
         lacks_images=bool(missing_images) and not cached,  # kubeadm needs the API to list them
     )
-    if request.settings and not cached:
+    if request.updates_kubeadm_config and not cached:
         check_kubectl(reader, node, to, choice.accept)
-    data_dir = _data_directory(reader, node, kept) if kept and data else ""
-    return PreparedRollback(to, rollback(node, to, kept, request), losses, options.api_address, data_dir)
+    data_dir = _data_directory(reader, node, target) if target and data else ""
+    return PreparedRollback(to, rollback(node, to, target, request), losses, options.api_address, data_dir)
 
 
-def _data_directory(reader: ClusterReader, node: str, kept: RollbackTarget) -> str:
+def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
+    _, version = parse_api(reader.ask(node, queries.API, "0"))
+    return version
+
+
+def _data_directory(reader: ClusterReader, node: str, target: RollbackTarget) -> str:
     """Return the directory that gets etcd's old data, with symlinks resolved. Raise if it has other contents."""
     hosts, _ = read_hosts(reader, [node])
     refuse_foreign_data(hosts[node])
-    return hosts[node].data or read_etcd_copy(reader, node, kept.files["etcd"]).data_dir
+    return hosts[node].data or read_etcd_copy(reader, node, target.files["etcd"]).data_dir
 
 
-def _concerned(nodes: Sequence[Node], node: str) -> list[str]:
+def _nodes_to_roll_back(nodes: Sequence[Node], node: str) -> list[str]:
     """Return the node to roll back; without a name, all control plane nodes."""
     return [each.name for each in nodes if each.name == node or (each.control_plane and not node)]
 
@@ -191,7 +199,7 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
         )
 
 
-def _target(
+def _read_target(
     reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, cached: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
     """Return the host's facts, the files to restore, and their version."""
@@ -202,29 +210,34 @@ def _target(
             f"{node} is a worker, and only control plane nodes can be rolled back",
             remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
         )
-    kept = _kept(host, backups)
-    to = kept.version if kept else host.server
+    target = _choose_backups(host, backups)
+    to = target.version if target else host.server
     if to is None:
         raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
     check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
-    return host, kept, to
+    return host, target, to
 
 
-def _kept(host: HostFacts, kept: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+def _choose_backups(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
     """Return the manifests from before the last upgrade; None if only packages were upgraded."""
-    now = {name: m.version and replace(m.version, vendor="") for name, m in host.manifests.items()}
-    before, newest = rollback_target(kept, now, host.kubeadm), latest_version(now)
-    if before or (newest and host.kubeadm and host.kubeadm > newest):
-        return before
+    current_versions = {
+        name: replace(manifest.version, vendor="") if manifest.version else None
+        for name, manifest in host.manifests.items()
+    }
+    target = rollback_target(backups, current_versions, host.kubeadm)
+    newest = latest_version(current_versions)
+    kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
+    if target or kubeadm_is_ahead:
+        return target
     raise Refused(
         f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
         remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
     )
 
 
-def _check_data_directory(reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None) -> None:
+def _check_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget | None) -> None:
     """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
-    path = kept.files.get("etcd", "") if kept else ""
+    path = target.files.get("etcd", "") if target else ""
     if path and (other := find_other_data(reader, host, read_etcd_copy(reader, host.node, path).data_dir)):
         raise Refused(
             f"{host.node}: etcd's data is in {other.now}, but the manifest from before the upgrade would start it on "
@@ -233,35 +246,35 @@ def _check_data_directory(reader: ClusterReader, host: HostFacts, kept: Rollback
         )
 
 
-def _needs_old_data(host: HostFacts, kept: RollbackTarget, etcd: EtcdFacts) -> bool:
+def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) -> bool:
     """Return whether the older etcd cannot read the current data."""
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
     running = host.components.get("etcd") or (host.manifests["etcd"].version if "etcd" in host.manifests else None)
-    if kept.etcd is None or (running and kept.etcd.line == running.line):
+    if target.etcd is None or (running and target.etcd.line == running.line):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
-    return not (storage and all(v.startswith(f"{kept.etcd.major}.{kept.etcd.minor}.") for v in storage))
+    return not (storage and all(v.startswith(f"{target.etcd.major}.{target.etcd.minor}.") for v in storage))
 
 
 def _old_data(
-    reader: ClusterReader, host: HostFacts, kept: RollbackTarget | None, etcd: EtcdFacts
+    reader: ClusterReader, host: HostFacts, target: RollbackTarget | None, etcd: EtcdFacts
 ) -> tuple[str, tuple[str, ...]]:
     """Return the copy of etcd's data that the older etcd needs, and what is lost with it."""
     node = host.node
-    if kept is None or not _needs_old_data(host, kept, etcd):
+    if target is None or not _needs_old_data(host, target, etcd):
         return "", ()
     if len(etcd.members) > 1:
         raise Refused(
-            f"{node}: all etcd members have been upgraded, and etcd {kept.etcd} cannot read their data",
+            f"{node}: all etcd members have been upgraded, and etcd {target.etcd} cannot read their data",
             remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
         )
-    if not kept.data:
-        text = f"{node}: kubeadm has no backup of the etcd {kept.etcd} data"
+    if not target.data:
+        text = f"{node}: kubeadm has no backup of the etcd {target.etcd} data"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, kept.files["etcd"]).image)
-    time = kept.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
-    return kept.data, (
-        f"all changes since kubeadm's backup of etcd ({time})",
+    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)
+    backup_time = target.data.rpartition("kubeadm-backup-etcd-")[2].partition("/")[0]
+    return target.data, (
+        f"all changes since kubeadm's backup of etcd ({backup_time})",
         "Newer pods are replaced by the pods from that time, possibly all replicas of a workload at once",
     )

@@ -21,13 +21,13 @@ def check_decryption(
 ) -> None:
     """Raise Refused if a key is missing. `data` is kubeadm's copy of etcd's data, if the rollback restores it."""
     manifest = host.after_rollback(_API_SERVER, keep_settings=choice.keeps)
-    keys = encryption_config_path(manifest)
+    config_path = encryption_config_path(manifest)
     if data:
-        at_risk = bool(keys or encryption_config_path(host.copies.get(_API_SERVER, "")))
+        at_risk = bool(config_path or encryption_config_path(host.copies.get(_API_SERVER, "")))
     else:
         # Even with the current settings: the upgrade may have dropped a manually added flag.
         others = (host.current.get(_API_SERVER), host.copies.get(_API_SERVER))
-        at_risk = any(encryption_config_path(other) != keys for other in others if other)
+        at_risk = any(encryption_config_path(other) != config_path for other in others if other)
     if not at_risk or check.ACCEPT in choice.accept:
         return
     prefix = Manifest(_API_SERVER, manifest).flag("etcd-prefix")
@@ -41,9 +41,9 @@ def check_decryption(
         say(f"warning: cannot check that the API server can decrypt the data: {err}")
         return
     remedies = [f"to roll back anyway: {accept_flag(check.ACCEPT)}"]
-    if keys != encryption_config_path(host.copies.get(_API_SERVER, manifest)):
+    if config_path != encryption_config_path(host.copies.get(_API_SERVER, manifest)):
         remedies.insert(0, f"or use the settings from before the upgrade: {choice.command('--old-settings')}")
-    elif keys != encryption_config_path(host.current.get(_API_SERVER, manifest)):
+    elif config_path != encryption_config_path(host.current.get(_API_SERVER, manifest)):
         remedies.insert(0, f"or keep the current settings: {choice.command('--keep-settings')}")
     what = "the data from before the upgrade" if data else "the cluster's data"
     check.require_keys(

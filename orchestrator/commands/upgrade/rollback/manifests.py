@@ -34,7 +34,8 @@ def with_current_settings(current: str, copy: str) -> OlderManifest:
 
     If no setting differs, the text is exactly that of the copy.
     """
-    pod, old = _load(current), _load(copy)
+    pod = _load(current)
+    old = _load(copy)
     _end_trial(pod)
     pod = in_style_of(pod, old)
     container = component_container(pod)
@@ -58,12 +59,11 @@ def _load(text: str) -> Pod:
     try:
         pod: Pod = yaml.safe_load(text)
         container = component_container(pod)
-        words = [container["image"], *container["command"], *container.get("args", ())]
-        valid = isinstance(pod.setdefault("metadata", {}), dict) and all(isinstance(word, str) for word in words)
-        lists = (container.get(key) or () for key in ("env", "ports", "volumeMounts"))
-        valid = valid and all(
-            isinstance(each, dict) for items in (*lists, pod["spec"].get("volumes") or ()) for each in items
-        )
+        strings = [container["image"], *container["command"], *container.get("args", ())]
+        mappings = [pod.setdefault("metadata", {}), *(pod["spec"].get("volumes") or ())]
+        for key in ("env", "ports", "volumeMounts"):
+            mappings += container.get(key) or ()
+        valid = all(isinstance(each, str) for each in strings) and all(isinstance(each, dict) for each in mappings)
     except (yaml.YAMLError, LookupError, TypeError, ValueError):
         valid = False
     if not valid:
@@ -78,17 +78,23 @@ def _flags(pod: Pod) -> tuple[str, ...]:
 
 def _end_trial(pod: Pod) -> None:
     container = component_container(pod)
-    container["command"] = [word for word in container["command"] if not word.startswith(f"--{emulation.FLAG}=")]
+    container["command"] = [arg for arg in container["command"] if not arg.startswith(f"--{emulation.FLAG}=")]
     set_list(container, "env", [each for each in container.get("env") or () if each.get("name") != emulation.SINCE])
 
 
 def _describe_changes(old: Pod, new: Pod) -> Iterator[str]:
     """List flags with their values, and other fields without: variables may contain passwords."""
-    old_flags, new_flags = _flags(old), _flags(new)
+    old_flags = _flags(old)
+    new_flags = _flags(new)
     yield from (f"- {without_passwords(flag)}" for flag in old_flags if flag not in new_flags)
     yield from (f"+ {without_passwords(flag)}" for flag in new_flags if flag not in old_flags)
     for change in compare_objects(_without_flags(old), _without_flags(new), secret=False):
-        sign = "+" if change.before is None else "-" if change.after is None else "~"
+        if change.before is None:
+            sign = "+"
+        elif change.after is None:
+            sign = "-"
+        else:
+            sign = "~"
         yield f"{sign} {change.path.removeprefix('spec.')}"
 
 

@@ -40,9 +40,9 @@ class RollbackRequest:
     flags: DrainParams  # the parameters of the drain
     drain_timeout_s: float | None
     data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
-    snapshot: bool  # take an etcd snapshot first
+    takes_snapshot: bool  # take an etcd snapshot first
     etcd: str  # the version of etcd's manifest, if that is restored; else ""
-    settings: bool  # set the cluster's version in kubeadm's ClusterConfiguration
+    updates_kubeadm_config: bool  # set the cluster's version in kubeadm's ClusterConfiguration
     address: str = ""  # the node's address and provider ID, to undo the run while the API server is down
     provider: str = ""
     keep_settings: bool = False  # the older version keeps the settings of the current manifests
@@ -56,22 +56,24 @@ class RollbackRequest:
 def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
     """Suggest a rollback if an upgrade stopped because the only API server is down, or before any worker; else ""."""
     steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
-    only = [s.node for s in steps if s.id in history and s.params.control_planes == (s.node,)]
+    sole_nodes = [step.node for step in steps if step.id in history and step.params.control_planes == (step.node,)]
     api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
-    if only and api_down:
-        return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', only[0])}"
+    if sole_nodes and api_down:
+        return f"if the API server stays down, roll back: {suggest.orchestrator('upgrade rollback', sole_nodes[0])}"
     upgraded = {step.node for step in steps if step.id in history}
     if isinstance(err, GoalNotReached) and upgraded and upgraded.issubset(plan.control_planes):
         return f"this run has upgraded no worker. For a rollback, see: {suggest.orchestrator('help rollback')}"
     return ""
 
 
-def rollback(node: str, to: Version, kept: RollbackTarget | None, request: RollbackRequest) -> Plan:
-    """Plan the rollback of a control plane node: kubelet, static pods (unless nothing was `kept`), kubeadm."""
+def rollback(node: str, to: Version, target: RollbackTarget | None, request: RollbackRequest) -> Plan:
+    """Plan the rollback of a control plane node: kubelet, static pods (if there is a `target`), kubeadm."""
     # The kubelet comes first, because it must not be newer than its API server. While the API server is down, pods stay
     # on the node: a kubelet that restarts leaves them running.
     build = PlanBuilder(plan=request.name, without_api=request.api_down)
-    step, version, control_planes = partial(build.step, node), str(to), request.control_planes
+    step = partial(build.step, node)
+    version = str(to)
+    control_planes = request.control_planes
 
     def work(_drain: Step[Any] | None) -> Iterator[Step[Any]]:
         if request.packages:
@@ -79,10 +81,10 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         yield from handover.hand_over(build, node, request.api_address)
         kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
         yield step(kubelet, PACKAGE_S, ":kubelet")
-        if kept:
+        if target:
             manifests = RollBackStaticPods.Params(
                 version=version,
-                manifests=tuple(sorted(kept.files.values())),
+                manifests=tuple(sorted(target.files.values())),
                 data=request.data,
                 control_planes=control_planes,
                 etcd=request.etcd,
@@ -103,11 +105,11 @@ def rollback(node: str, to: Version, kept: RollbackTarget | None, request: Rollb
         )
         yield step(gate, GATE_S, ":back")
         yield from handover.take_back(build, node, request.api_address)
-        if request.settings:
+        if request.updates_kubeadm_config:
             yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)
 
     lane: list[Step[Any]] = []
-    if request.snapshot:
+    if request.takes_snapshot:
         lane.append(step(TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
     if request.lacks_images:
         lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))

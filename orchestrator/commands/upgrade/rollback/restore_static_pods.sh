@@ -16,21 +16,23 @@
 . ./maintenance/etcd/restore_tool.sh
 . ./maintenance/components/stop.sh
 set -eu; umask 077
-data=$1 mark=$2
+data=$1 plan=$2
 shift 2
 at_exit 'unmount_images; start_kubelet'
-keep="/etc/kubernetes/tmp/rollback-$mark"
-backup="$keep/back"
-mkdir -p "$backup"
-collect() { cp -- "$1" "$keep/.new"; mv -- "$keep/.new" "$backup/$(basename -- "$1")"; }
+plan_dir="/etc/kubernetes/tmp/rollback-$plan"
+to_install="$plan_dir/back"
+mkdir -p "$to_install"
+
+# 1. Collect the manifests to install.
+collect() { cp -- "$1" "$plan_dir/.new"; mv -- "$plan_dir/.new" "$to_install/$(basename -- "$1")"; }
 for given; do
   if [ -d "$given" ]; then for file in "$given"/*.yaml; do collect "$file"; done
-  elif [ -f "$keep/kept/${given##*/}" ]; then collect "$keep/kept/${given##*/}"
+  elif [ -f "$plan_dir/kept/${given##*/}" ]; then collect "$plan_dir/kept/${given##*/}"
   elif [ -f "$given" ]; then collect "$given"
-  elif [ ! -f "$backup/$(basename -- "$given")" ]; then echo "$given is missing" >&2; exit 7; fi
+  elif [ ! -f "$to_install/$(basename -- "$given")" ]; then echo "$given is missing" >&2; exit 7; fi
 done
-aside() { [ ! -f "$pods/$1.yaml" ] || mv -- "$pods/$1.yaml" "$keep/$1.yaml"; }
-restored() {
+move_manifest_aside() { [ ! -f "$pods/$1.yaml" ] || mv -- "$pods/$1.yaml" "$plan_dir/$1.yaml"; }
+restore_data_into() {
   find_restore_tool_of "$OLDER_IMAGE"
   require_restore_tool
   rm -rf -- "$1"
@@ -39,48 +41,52 @@ restored() {
     --initial-cluster "$OLDER_NAME=$OLDER_PEER_URLS" \
     --initial-advertise-peer-urls "$OLDER_PEER_URLS" >&2
 }
-if [ -n "$data" ] && [ ! -e "$keep/data-replaced" ]; then
-  [ -n "$OLDER_DATA_DIR" ] || { echo "$backup/etcd.yaml does not specify etcd's data directory" >&2; exit 6; }
-  live=$(readlink -m -- "$OLDER_DATA_DIR")
-  inside=; beside=$live.; if mountpoint -q "$live"; then inside=yes; beside=$live/.; fi
-  new=${beside}new-$mark before=${beside}before-$mark
-  if [ ! -e "$before" ]; then
-    require_etcd_data "$live"
+
+# 2. Replace etcd's data. The files `data-restored` and `data-replaced` tell a repeated run what is already done.
+if [ -n "$data" ] && [ ! -e "$plan_dir/data-replaced" ]; then
+  [ -n "$OLDER_DATA_DIR" ] || { echo "$to_install/etcd.yaml does not specify etcd's data directory" >&2; exit 6; }
+  live_dir=$(readlink -m -- "$OLDER_DATA_DIR")
+  is_mount_point=; path_prefix=$live_dir.; if mountpoint -q "$live_dir"; then is_mount_point=yes; path_prefix=$live_dir/.; fi
+  restored_dir=${path_prefix}new-$plan replaced_dir=${path_prefix}before-$plan
+  if [ ! -e "$replaced_dir" ]; then
+    require_etcd_data "$live_dir"
     # Earlier releases restored next to a symlink, not next to the directory behind it.
-    [ -e "$new" ] || [ "$live" = "$OLDER_DATA_DIR" ] || rm -f -- "$keep/data-restored"
+    [ -e "$restored_dir" ] || [ "$live_dir" = "$OLDER_DATA_DIR" ] || rm -f -- "$plan_dir/data-restored"
   fi
-  [ -e "$keep/data-restored" ] || { restored "$new"; sync -f -- "$new"; : > "$keep/data-restored"; }
+  [ -e "$plan_dir/data-restored" ] || { restore_data_into "$restored_dir"; sync -f -- "$restored_dir"; : > "$plan_dir/data-restored"; }
   systemctl stop kubelet
-  aside kube-apiserver; aside etcd
+  move_manifest_aside kube-apiserver; move_manifest_aside etcd
   terminate pod "kube-apiserver etcd"
   await_stop pod "kube-apiserver etcd" "$short_grace_s"
-  if [ -n "$inside" ]; then
-    mkdir -p -- "$before"
-    [ ! -e "$live/member" ] || [ -e "$before/member" ] || mv -- "$live/member" "$before/member"
-    [ -e "$live/member" ] || mv -- "$new/member" "$live/member"
-    rm -rf -- "$new"
+  if [ -n "$is_mount_point" ]; then
+    mkdir -p -- "$replaced_dir"
+    [ ! -e "$live_dir/member" ] || [ -e "$replaced_dir/member" ] || mv -- "$live_dir/member" "$replaced_dir/member"
+    [ -e "$live_dir/member" ] || mv -- "$restored_dir/member" "$live_dir/member"
+    rm -rf -- "$restored_dir"
   else
-    [ ! -d "$live" ] || [ -e "$before" ] || mv -- "$live" "$before"
-    [ -d "$live" ] || mv -- "$new" "$live"
+    [ ! -d "$live_dir" ] || [ -e "$replaced_dir" ] || mv -- "$live_dir" "$replaced_dir"
+    [ -d "$live_dir" ] || mv -- "$restored_dir" "$live_dir"
   fi
-  : > "$keep/data-replaced"
+  : > "$plan_dir/data-replaced"
 fi
 # An API server that was only stopped for etcd's data gets its own manifest back.
 server=kube-apiserver.yaml
-if [ -e "$keep/$server" ] && [ ! -e "$backup/$server" ]; then collect "$keep/$server"; fi
-differ=
-for file in "$backup"/*.yaml; do
+if [ -e "$plan_dir/$server" ] && [ ! -e "$to_install/$server" ]; then collect "$plan_dir/$server"; fi
+
+# 3. Stop the components whose manifests differ, and install the collected ones.
+changed_components=
+for file in "$to_install"/*.yaml; do
   name=$(basename -- "$file" .yaml)
-  cmp -s -- "$file" "$pods/$name.yaml" || differ="$differ $name"
+  cmp -s -- "$file" "$pods/$name.yaml" || changed_components="$changed_components $name"
 done
-[ -n "$differ" ] || exit 0
+[ -n "$changed_components" ] || exit 0
 systemctl stop kubelet
-for name in $differ; do [ -e "$keep/$name.yaml" ] || aside "$name"; done
+for name in $changed_components; do [ -e "$plan_dir/$name.yaml" ] || move_manifest_aside "$name"; done
 # The API server needs etcd to shut down, and the others need the API server.
 for name in kube-controller-manager kube-scheduler kube-apiserver etcd; do
-  case "$differ " in *" $name "*) stop_component "$name" ;; esac
+  case "$changed_components " in *" $name "*) stop_component "$name" ;; esac
 done
-for name in $differ; do
-  cp -- "$backup/$name.yaml" "$pods/.$name.new"; chmod 600 "$pods/.$name.new"; sync -d -- "$pods/.$name.new"
+for name in $changed_components; do
+  cp -- "$to_install/$name.yaml" "$pods/.$name.new"; chmod 600 "$pods/.$name.new"; sync -d -- "$pods/.$name.new"
   mv -- "$pods/.$name.new" "$pods/$name.yaml"
 done

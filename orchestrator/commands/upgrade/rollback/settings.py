@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.kubeadm import BACKUPS
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.known_flags import unknown_words
+from orchestrator.commands.upgrade.known_flags import unknown_settings
 from orchestrator.commands.upgrade.rollback import manifests
 from orchestrator.commands.upgrade.rollback.manifests import OlderManifest
 from orchestrator.errors import Refused
@@ -37,8 +37,8 @@ class SettingsChoice:
 
     def command(self, flag: str) -> suggest.Suggestion:
         """Return the typed command with `--keep-settings` or `--old-settings`."""
-        words = (self.node, flag) if self.node else (flag,)
-        return suggest.orchestrator("upgrade rollback", *words).keeping_options()
+        args = (self.node, flag) if self.node else (flag,)
+        return suggest.orchestrator("upgrade rollback", *args).keeping_options()
 
     @property
     def keeps(self) -> bool:
@@ -59,20 +59,20 @@ class NodeManifests:
 
     def with_current_settings(self) -> dict[str, OlderManifest]:
         """Return the manifests that are not simply kubeadm's copies. Raise Refused if one cannot be worked out."""
-        found = {}
+        older_manifests = {}
         for name in (name for name in self.returning if name in self.current):
             try:
                 if name not in self.copies:
-                    found[name] = manifests.without_copy(self.current[name], self.version)
+                    older_manifests[name] = manifests.without_copy(self.current[name], self.version)
                 elif (older := manifests.with_current_settings(self.current[name], self.copies[name])).changes:
-                    found[name] = older
+                    older_manifests[name] = older
             except ValueError as err:
                 raise Refused(
                     f"{self.node}: cannot keep the settings of {name}.yaml: {err}",
                     remedy="fix the manifest, or use kubeadm's backup unchanged:\n"
                     f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
                 ) from None
-        return found
+        return older_manifests
 
     def missing_images(self) -> list[str]:
         """Return the images of kubeadm's copies that the host is known not to have."""
@@ -81,8 +81,10 @@ class NodeManifests:
 
     def after_rollback(self, name: str, *, keep_settings: bool) -> str:
         """Return the text of a component's manifest after the rollback."""
-        kept = self.with_current_settings() if keep_settings else {}
-        return kept[name].text if name in kept else self.copies.get(name) or self.current.get(name, "")
+        older_manifests = self.with_current_settings() if keep_settings else {}
+        if name in older_manifests:
+            return older_manifests[name].text
+        return self.copies.get(name) or self.current.get(name, "")
 
 
 def read_etcd_copy(reader: ClusterReader, node: str, *paths: str) -> Manifest:
@@ -96,10 +98,21 @@ def read_manifests(
 ) -> NodeManifests:
     """Read the current manifests, and kubeadm's `copies` by path. `uncopied` lists components that have no copy."""
     parts = sections(reader.ask(node, READ_MANIFESTS, *copies))
-    current, old = ({s.words[0]: f"{s.text}\n" for s in parts.get(kind, ())} for kind in ("current", "copy"))
+
+    def manifests_under(heading: str) -> dict[str, str]:
+        return {section.words[0]: f"{section.text}\n" for section in parts.get(heading, ())}
+
+    old = manifests_under("copy")
     names = [basename(path).removesuffix(".yaml") for path in copies]
     returning = (*(name for name in names if name in old), *uncopied)
-    return NodeManifests(node, version, returning, current, old, frozenset(parts.text("images").split()))
+    return NodeManifests(
+        node,
+        version,
+        returning,
+        current=manifests_under("current"),
+        copies=old,
+        images=frozenset(parts.text("images").split()),
+    )
 
 
 def check_settings(
@@ -109,8 +122,8 @@ def check_settings(
     if not choice.keeps:
         _announce_old_settings(host, choice, say)
         return
-    kept = host.with_current_settings()
-    changes = _list_changes(kept)
+    older_manifests = host.with_current_settings()
+    changes = _list_changes(older_manifests)
     if changes and choice.keep is None and parse_api(reader.ask(host.node, queries.API, "0"))[0]:
         raise Refused(
             f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
@@ -122,9 +135,10 @@ def check_settings(
         say(f"{host.node} keeps these settings, which differ from before the upgrade:\n{changes}")
     if UNKNOWN_FLAGS in choice.accept:
         return
-    if unknown := [
-        f"  {name}: {word}" for name in kept for word in _unknown_words(reader, host, name, kept[name], say)
-    ]:
+    unknown = []
+    for name, manifest in older_manifests.items():
+        unknown += [f"  {name}: {setting}" for setting in _unknown_to_older_binary(reader, host, name, manifest, say)]
+    if unknown:
         raise Refused(
             "\n".join(
                 [f"{host.node}: the older version does not support these settings; nothing was changed", *unknown]
@@ -149,20 +163,20 @@ def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Cal
         say(f"{host.node} loses these changes; the replaced manifests stay in {BACKUPS}:\n{changes}")
 
 
-def _list_changes(kept: Mapping[str, OlderManifest]) -> str:
+def _list_changes(older_manifests: Mapping[str, OlderManifest]) -> str:
     lines = []
-    for name, manifest in kept.items():
+    for name, manifest in older_manifests.items():
         if manifest.changes:
             lines += [f"  {name}", *(f"    {change}" for change in manifest.changes)]
     return "\n".join(lines)
 
 
-def _unknown_words(
+def _unknown_to_older_binary(
     reader: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
 ) -> list[str]:
     """Ask the older binary about the flags, feature gates and admission plugins that it did not run with."""
-    before = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
-    unknown = unknown_words(reader, host.node, manifest.image, name, manifest.flags, before)
+    known_names = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
+    unknown = unknown_settings(reader, host.node, manifest.image, name, manifest.flags, known_names)
     if unknown is None:
         say(f"warning: {host.node}: cannot check the flags, because {manifest.image} cannot be run there")
     return unknown or []

@@ -10,7 +10,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
-from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
+from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, load_configuration, with_version
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy, read_manifests
@@ -93,9 +93,9 @@ class RollBackStaticPods(Converge):
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
         if step.params.etcd:
             wanted["etcd"] = step.params.etcd
-        if facts.succeeded and (others := other_versions(facts.manifests, wanted)):
+        if facts.succeeded and (mismatched := other_versions(facts.manifests, wanted)):
             return Blocked(
-                f"{step.node}: restored kubeadm's backups, but {names(others)} is still not at {version}",
+                f"{step.node}: restored kubeadm's backups, but {names(mismatched)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
         outdated = outdated_components(facts, wanted)
@@ -119,16 +119,16 @@ class RollBackStaticPods(Converge):
         if step.params.detour:
             argv = invocation(WITH_DETOUR, command=argv)
         announce_api_downtime(step, run)
-        done = packages.run_job(writer, step, argv, run)
+        result = packages.run_job(writer, step, argv, run)
         try:
-            check_result(writer.host(step.node), done, remedy=recovery_commands(step, run.run, control_plane=True))
+            check_result(writer.host(step.node), result, remedy=recovery_commands(step, run.run, control_plane=True))
         except CommandFailed as err:
             err.add_note(describe_static_pods(writer, step.node))
             raise
 
 
 def _older_etcd(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> Manifest:
-    """Read the etcd.yaml that `restore_static_pods.sh` will install. It looks in these places, in this order."""
+    """Read the etcd.yaml that `restore_static_pods.sh` will install. It looks at these paths, in this order."""
     params = step.params
     copies = [path for path in params.manifests if path.endswith("/etcd.yaml")] or [f"{params.backup}/etcd.yaml"]
     collected = f"{rollback_directory(params.plan)}/back/etcd.yaml"
@@ -148,9 +148,9 @@ def older_etcd_variables(manifest: Manifest) -> dict[str, str]:
 def _write_kept_manifests(writer: ClusterWriter, step: Step[RollBackStaticPods.Params]) -> None:
     """Prepare the older manifests with the current settings. They are not in the plan: they may contain passwords."""
     params = step.params
-    found = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
+    manifests = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
     host = writer.host(step.node)
-    for name, manifest in found.with_current_settings().items():
+    for name, manifest in manifests.with_current_settings().items():
         path = kept_manifest(params.plan, name)
         run_command(writer, step.node, ["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S)
         host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
@@ -180,18 +180,21 @@ class ReinstateStaticPods(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
-        before, run = step.params.before, step.params.of_run
+        before = step.params.before
+        run = step.params.of_run
         if facts.rollback == "running":
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', run)}"
             return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
-        others = [name for name, version in before.items() if facts.manifests.get(name) != version]
-        if not others and facts.trace != "running":
+        mismatched = [name for name, version in before.items() if facts.manifests.get(name) != version]
+        if not mismatched and facts.trace != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
             if (version := facts.manifests.get(name)) not in (None, before.get(name), step.params.version):
                 why = f"{step.node}: {name} has been changed to {version} since the rollback"
                 return Blocked(why, str(suggest.orchestrator("upgrade plan")))
-        return Needed(", ".join(f"{name} to {before[name]}" for name in others) or "the manifests are being replaced")
+        return Needed(
+            ", ".join(f"{name} to {before[name]}" for name in mismatched) or "the manifests are being replaced"
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.manifests.get("etcd") != step.params.before.get("etcd"):
@@ -200,9 +203,11 @@ class ReinstateStaticPods(Converge):
         replaced = rollback_directory(step.params.rollback)
         argv = invocation(RESTORE_STATIC_PODS, data="", plan=step.params.plan, manifests=[replaced])
         announce_api_downtime(step, run)
-        done = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
+        result = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
         check_result(
-            writer.host(step.node), done, remedy=f"run on {step.node}: `cp {replaced}/*.yaml /etc/kubernetes/manifests`"
+            writer.host(step.node),
+            result,
+            remedy=f"run on {step.node}: `cp {replaced}/*.yaml /etc/kubernetes/manifests`",
         )
 
 
@@ -231,8 +236,7 @@ class RestoreKubeadmSettings(Converge):
             if not step.params.without_api or not err.retryable:
                 raise
             configuration = ""
-        lines = [line.split() for line in configuration.splitlines() if line.startswith("kubernetesVersion:")]
-        version = lines[0][1] if lines and len(lines[0]) > 1 else ""
+        version = str((load_configuration(configuration) or {}).get("kubernetesVersion") or "")
         return self.Facts(version=version, trial=_ends_trial(configuration, step))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -272,10 +276,11 @@ class DowngradePackages(Converge):
 
     def decide(self, facts: KubeletFacts, step: Step[Params], history: History) -> Decision:
         """Done when the packages are installed, and a kubelet among them runs."""
-        version, held = packages.target_version(step), packages.held_before(facts, step, history)
+        version = packages.target_version(step)
+        held = packages.held_before(facts, step, history)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
-        runs = facts.running == str(version) and not facts.replaced
-        if not problem and (runs or "kubelet" not in step.params.packages):
+        kubelet_is_current = facts.running == str(version) and not facts.replaced
+        if not problem and (kubelet_is_current or "kubelet" not in step.params.packages):
             return Done(f"{version} is installed")
         return Needed(problem or f"kubelet {facts.running or 'not running'} to {version}")
 

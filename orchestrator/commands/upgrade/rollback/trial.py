@@ -12,7 +12,7 @@ from orchestrator.cluster.facts.host import HostFacts, parse_api
 from orchestrator.commands.upgrade.rollback.checks import (
     check_kubectl,
     check_kubelets,
-    check_spare_programs,
+    check_old_binaries,
     read_control_plane,
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
@@ -47,11 +47,11 @@ def prepare(
     reader = app.reader
     control_planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = reader.kubeadm_configuration()
-    read = run_all(
+    hosts_and_backups = run_all(
         control_planes if configuration else (),
         lambda control_plane: read_control_plane(reader, control_plane, queries.EXAMINE),
     )
-    hosts = {control_plane: host for control_plane, (host, _) in read.items()}
+    hosts = {control_plane: host for control_plane, (host, _) in hosts_and_backups.items()}
     trial = facts.find_trial(configuration, hosts.values())
     if trial is None:
         raise BadUsage(
@@ -61,40 +61,40 @@ def prepare(
             ),
         )
     # Broken API servers go first, so that the healthy ones keep serving.
-    serves = run_all(
+    is_serving = run_all(
         [node] if node else control_planes,
         lambda control_plane: not parse_api(reader.ask(control_plane, queries.API, "0"))[0],
     )
     by_name = {each.name: each for each in nodes}
-    returning = tuple(
-        _with_location(facts.rollback_target(*read[control_plane], trial.emulated), by_name[control_plane])
-        for control_plane in sorted(serves, key=serves.__getitem__)
-    )
+    returning = []
+    for name in sorted(is_serving, key=lambda name: is_serving[name]):
+        host, backups = hosts_and_backups[name]
+        returning.append(_with_location(facts.rollback_target(host, backups, trial.emulated), by_name[name]))
     to = min(each.version for each in returning)
     check_kubelets(nodes, to, "the cluster")
     for each in returning:
-        check_spare_programs(hosts[each.name], each.version)
+        check_old_binaries(hosts[each.name], each.version)
         if each.uncopied:
             say(f"{each.name}: kubeadm's backup is missing; using the current manifests with {each.version} images")
         manifests = read_manifests(reader, each.name, each.version, each.manifests, each.uncopied)
         check_decryption(app, manifests, choice, say)
         check_settings(reader, manifests, choice, say)
     members = [each.name for each in returning if "etcd" in hosts[each.name].components]
-    staying = [host for control_plane, host in hosts.items() if control_plane not in serves]
+    other_hosts = [host for control_plane, host in hosts.items() if control_plane not in is_serving]
     if detour is None:
         stored = record.read_options(reader, control_planes, trial)
         detour = stored.detour if stored else True
     request = TrialRollback(
         options.name,
         control_planes,
-        returning,
-        member=members[0] if members and read_members(reader, members).statuses else "",
-        ends=all(_is_back(host, to) for host in staying),
+        tuple(returning),
+        snapshot_node=members[0] if members and read_members(reader, members).statuses else "",
+        ends_trial=all(_runs_minor_version(host, to) for host in other_hosts),
         detour=detour and len(control_planes) > 1,
         keep_settings=choice.keeps,
         api_address=options.api_address,
     )
-    if request.ends:
+    if request.ends_trial:
         check_kubectl(reader, returning[0].name, to, choice.accept)
     return to, rollback(request)
 
@@ -103,5 +103,5 @@ def _with_location(returning: ReturningControlPlane, node: Node) -> ReturningCon
     return replace(returning, address=network_address(node), provider=provider_of(node))
 
 
-def _is_back(host: HostFacts, to: Version) -> bool:
+def _runs_minor_version(host: HostFacts, to: Version) -> bool:
     return host.server is not None and host.server.line == to.line

@@ -29,8 +29,8 @@ class TrialRollback:
     name: str  # the name of the plan
     control_planes: tuple[str, ...]  # all of them, even those that are not rolled back
     returning: tuple[ReturningControlPlane, ...]  # in order
-    member: str  # the node that takes the etcd snapshot; "" if none can
-    ends: bool  # the trial is over afterwards
+    snapshot_node: str  # the node that takes the etcd snapshot; "" if none can
+    ends_trial: bool  # the trial is over afterwards
     detour: bool = False  # redirect new connections while an API server restarts
     keep_settings: bool = False  # the old version keeps the settings of the current manifests
     api_address: ApiAddress | None = None
@@ -38,10 +38,11 @@ class TrialRollback:
 
 def rollback(request: TrialRollback) -> Plan:
     """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they are not touched."""
-    build, returning = PlanBuilder(plan=request.name), request.returning
+    build = PlanBuilder(plan=request.name)
+    returning = request.returning
 
     def prepare(node: ReturningControlPlane) -> Iterator[Step[Any]]:
-        if node.name == request.member:
+        if node.name == request.snapshot_node:
             yield build.step(
                 node.name, TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S
             )
@@ -49,7 +50,7 @@ def rollback(request: TrialRollback) -> Plan:
             images = PrefetchPackages.Params(version=str(node.version), packages=("kubeadm",), images=True)
             yield build.step(node.name, images, FETCH_S)
 
-    def static_pods(node: ReturningControlPlane, back: tuple[str, ...]) -> Iterator[Step[Any]]:
+    def static_pods(node: ReturningControlPlane, rolled_back: tuple[str, ...]) -> Iterator[Step[Any]]:
         version = str(node.version)
         manifests = RollBackStaticPods.Params(
             version=version,
@@ -67,27 +68,32 @@ def rollback(request: TrialRollback) -> Plan:
         yield build.step(node.name, manifests, KUBEADM_S)
         # Only rolled-back API servers have to respond: the new version may be broken on the others.
         gate = HealthGate.Params(
-            checks=("components", "api"), version=version, control_planes=back, lasts_s=LASTS_S, noted="", rollback=True
+            checks=("components", "api"),
+            version=version,
+            control_planes=rolled_back,
+            lasts_s=LASTS_S,
+            noted="",
+            rollback=True,
         )
         yield build.step(node.name, gate, GATE_S, ":back")
         yield from handover.take_back(build, node.name, request.api_address)
 
     build.wave(*map(prepare, returning))
-    for done, node in enumerate(returning, start=1):
+    for count, node in enumerate(returning, start=1):
         if node.manifests or node.uncopied:
-            build.wave(static_pods(node, tuple(each.name for each in returning[:done])))
+            build.wave(static_pods(node, tuple(each.name for each in returning[:count])))
     version = min(node.version for node in returning)
-    if request.ends:
+    if request.ends_trial:
         build.add(returning[0].name, RestoreKubeadmSettings.Params(version=str(version)), FILE_S)
     # Last, so that a repository outage cannot block the rollback.
-    build.wave(*(_downgrade_kubeadm(build, node, ends=request.ends) for node in returning))
+    build.wave(*(_downgrade_kubeadm(build, node, ends_trial=request.ends_trial) for node in returning))
     return build.plan(KIND, f"roll back the trial to {version}")
 
 
-def _downgrade_kubeadm(build: PlanBuilder, node: ReturningControlPlane, *, ends: bool) -> Iterator[Step[Any]]:
+def _downgrade_kubeadm(build: PlanBuilder, node: ReturningControlPlane, *, ends_trial: bool) -> Iterator[Step[Any]]:
     if node.packages:
         yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
     yield build.step(node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
-    if ends:
+    if ends_trial:
         yield store_options(build, node.name, "")
     yield build.step(node.name, TidyHost.Params(), FILE_S)

@@ -29,7 +29,7 @@ from orchestrator.maintenance.rolling.plan import GATE_S, LASTS_S
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: Action -> why a rollback cannot be undone once such a step has begun.
-_FINAL = {
+_IRREVERSIBLE = {
     RestoreKubeadmSettings.name: "the older version is running, and kubeadm's configuration may already refer to it",
     RestoreCordonState.name: "the older version is in service",
     TidyHost.name: "the older version is in service",
@@ -40,22 +40,29 @@ _FINAL = {
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
     _check_reversible(run, plan, history)
-    build, first = PlanBuilder(of_run=run), ""
+    build = PlanBuilder(of_run=run)
+    first_step_id = ""
     restored = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
     for step in reversed(restored):
         lane = list(_static_pods(build, step, history, lock=restored[0].node))
         build.wave(lane)
-        first = first or lane[0].id
+        first_step_id = first_step_id or lane[0].id
     # Only now: a kubelet must not be newer than its API server.
     build.wave(*(_packages(build, plan, history, node) for node in plan.nodes()))
     for wave in drains.undo(run, plan, history).waves:
         # The API may be down until the manifests are back, and a preview does not probe a step with `only_if`.
-        build.wave(*([_after(first, build, step) for step in lane.steps] for lane in wave.lanes))
+        lanes = []
+        for drain_lane in wave.lanes:
+            steps = [_depending_on(first_step_id, build, step) for step in drain_lane.steps]
+            lanes.append(steps)
+        build.wave(*lanes)
     return replace(build.plan("release", f"undo {run}"), waves=tuple(wave for wave in build.waves if wave.lanes))
 
 
 def _check_reversible(run: str, plan: Plan, history: History) -> None:
-    reasons = [_FINAL[step.action] for step in plan.steps() if step.id in history and step.action in _FINAL]
+    reasons = [
+        _IRREVERSIBLE[step.action] for step in plan.steps() if step.id in history and step.action in _IRREVERSIBLE
+    ]
     if any(step.params.data and step.id in history for step in plan.steps_of(RollBackStaticPods.Params)):
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
@@ -77,7 +84,7 @@ def _static_pods(
 ) -> Iterator[Step[Any]]:
     before = read_facts(history[step.id], StaticPodVersions)
     params = ReinstateStaticPods.Params(
-        plan=_name(step),
+        plan=_undo_plan_name(step),
         lock=lock,
         address=step.params.address,
         provider=step.params.provider,
@@ -93,30 +100,30 @@ def _static_pods(
             checks=("api",), version="", control_planes=(step.node,), lasts_s=LASTS_S, noted="", rollback=True
         )
         yield build.step(step.node, gate, GATE_S, ":reinstated")
-    yield build.step(step.node, TidyHost.Params(plan=_name(step)), FILE_S)
+    yield build.step(step.node, TidyHost.Params(plan=_undo_plan_name(step)), FILE_S)
 
 
 def _packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
-    for moved in (
-        step for step in plan.steps_of(SetPackageRepository.Params) if step.node == node and step.id in history
-    ):
-        sources = read_facts(history[moved.id], SetPackageRepository.Facts).sources
-        found = [version for names in sources.values() for name in names if (version := parse(name))]
-        yield build.step(node, msgspec.structs.replace(moved.params, minor=minor(max(found))), FILE_S)
+    for switch in plan.steps_of(SetPackageRepository.Params):
+        if switch.node == node and switch.id in history:
+            sources = read_facts(history[switch.id], SetPackageRepository.Facts).sources
+            versions = [parse(name) for minors in sources.values() for name in minors]
+            newest = max(filter(None, versions))
+            yield build.step(node, msgspec.structs.replace(switch.params, minor=minor(newest)), FILE_S)
     begun = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in history]
     for step in reversed(begun):
         package = step.params.packages[0]
         installed = read_facts(history[step.id], PackageFacts).installed.get(package, step.params.version)
-        params = msgspec.structs.replace(step.params, version=installed, plan=_name(step))
+        params = msgspec.structs.replace(step.params, version=installed, plan=_undo_plan_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
     if begun:
-        yield build.step(node, TidyHost.Params(plan=_name(begun[0])), FILE_S)
+        yield build.step(node, TidyHost.Params(plan=_undo_plan_name(begun[0])), FILE_S)
 
 
-def _after(earlier: str, build: PlanBuilder, step: Step[Any]) -> Step[Any]:
-    return build.step(step.node, msgspec.structs.replace(step.params, only_if=earlier), step.timeout_s)
+def _depending_on(step_id: str, build: PlanBuilder, step: Step[Any]) -> Step[Any]:
+    return build.step(step.node, msgspec.structs.replace(step.params, only_if=step_id), step.timeout_s)
 
 
-def _name(step: Step[Any]) -> str:
+def _undo_plan_name(step: Step[Any]) -> str:
     return f"{step.params.plan}-undo"

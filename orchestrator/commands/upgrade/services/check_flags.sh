@@ -15,27 +15,30 @@
 set -u
 component=$1 unit=$2 process=$3 installed=$4
 receive_binary "$component"
-if [ "$process" = 0 ]; then unit_words "$unit"; else process_words "$process"; fi > "$dir/words"
-value() { flags_of "$component" < "$dir/words" | sed -n "s/^$1=//p" | tail -n 1; }
-place=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${place:-/}" 2> /dev/null || cd / || exit
-if [ "$component" = etcd ]; then config=$(value config-file); else config=$(value config); fi
+# The copy of the settings has one line for each: `arg --flag=value` or `env NAME=value`.
+if [ "$process" = 0 ]; then unit_words "$unit"; else process_words "$process"; fi > "$dir/settings"
+flag_value() { flags_of "$component" < "$dir/settings" | sed -n "s/^$1=//p" | tail -n 1; }
+working_dir=$(property "$unit" WorkingDirectory | sed 's/^[-!]*//'); cd "${working_dir:-/}" 2> /dev/null || cd / || exit
+if [ "$component" = etcd ]; then config=$(flag_value config-file); else config=$(flag_value config); fi
 files=$({ property "$unit" FragmentPath; property "$unit" DropInPaths | tr ' ' '\n'
   property "$unit" EnvironmentFiles | sed 's/ (ignore_errors=[a-z]*)$//'; echo "$config"; } | grep .)
-# `found KIND NAME TEXT` reports a setting, with the file that contains TEXT and the error message.
-found() {
+# `report_setting KIND NAME TEXT` reports a setting, with the file that contains TEXT and the error message.
+report_setting() {
   heading "$1" "$2" "$(echo "$files" | while read -r file; do
     if grep -v '^[[:space:]]*#' "$file" 2> /dev/null | grep -q -w -F -e "$3"; then echo "$file"; fi
   done | tail -n 1)"
-  printf '%s\n' "$said" | body
+  printf '%s\n' "$error" | body
 }
-edit() { awk "$@" "$dir/words" > "$dir/edited" && mv "$dir/edited" "$dir/words"; }
+edit() { awk "$@" "$dir/settings" > "$dir/edited" && mv "$dir/edited" "$dir/settings"; }
 variable() { echo "ETCD_$1" | tr a-z- A-Z_; }
+# Remove a flag from the copy in all of its forms: `--name value`, `--name=value`, and etcd's variable.
 drop_flag() {
   edit -v name="$1" -v variable="$(variable "$1")" '
     value && /^arg [^-]/ { value = 0; next }
     { value = $0 ~ "^arg --?" name "$" }
     !value && $0 !~ "^arg --?" name "=" && $0 !~ "^env " variable "="'
 }
+# Remove a feature gate or an admission plugin from the lists in flags, and from a copy of the configuration file.
 drop_item() {
   edit -v name="$1" '/^arg / {
     gsub("([a-z]+:)?" name "(=[a-zA-Z01]+)?(,|$)", ""); sub(/,$/, "")
@@ -43,10 +46,11 @@ drop_item() {
   if [ "$component" != etcd ] && grep -q -s -w -F -e "$1" "$config"; then
     sed -E -e "s/\"?$1\"? *: *(true|false) *,?//" -e 's/, *\}/}/' "$config" > "$dir/config.next"
     mv "$dir/config.next" "$dir/config"; config=$dir/config
-    drop_flag config; echo "arg --config=$config" >> "$dir/words"
+    drop_flag config; echo "arg --config=$config" >> "$dir/settings"
   fi
 }
-start() (
+# Run the new binary with the copy of the settings, and with flags that make it exit after validating them.
+try_start() (
   set --
   while IFS= read -r line; do
     case $line in
@@ -54,7 +58,7 @@ start() (
       'env '*) command export "${line#env }" 2> /dev/null ;;
       *) set -- "$@" "${line#arg }" ;;
     esac
-  done < "$dir/words"
+  done < "$dir/settings"
   case $component in
     kube-apiserver | kube-controller-manager) set -- "$@" --secure-port=70000 --cert-dir="$dir/certs" ;;
     kube-scheduler) set -- "$@" --secure-port=0 --write-config-to="$dir/written" ;;
@@ -66,7 +70,8 @@ start() (
   timeout -s KILL 30 "$new" "$@" < /dev/null > "$dir/output" 2>&1
 )
 # Print the error, without those that this check causes on purpose.
-reason() {
+# grep picks the last error line. sed unwraps it from klog's or etcd's log format, and hides passwords in URLs.
+last_error() {
   grep -E '^(Error|error|E[0-9]{4} |F[0-9]{4} |panic: |flag provided|invalid (boolean )?value)|"level":"(fatal|panic)"|"err(or)?":' \
     "$dir/output" | grep -v 'error retrieving' | tail -n 1 |
     sed -E -e 's/^[EF][0-9]{4} [^]]*\] //' -e 's/^.*"(msg":"[^"]*)".*"err(or)?":"(([^"\\]|\\.)*)".*/\3/' \
@@ -74,54 +79,56 @@ reason() {
       -e 's/(, )?--secure-port 70000 must be between [01] and 65535, inclusive\.[^],]*//' -e 's/^\[(, )?(.*)\]$/\2/' \
       -e '/no lock file specified|\/dev\/null\/check/d' -e 's#(://[^/@ ]*:)[^/@ ]*@#\1***@#g' | cut -c 1-600
 }
-named() { printf '%s\n' "$said" | sed -n -E "$@" | sed 1q; }
+extract_from_error() { printf '%s\n' "$error" | sed -n -E "$@" | sed 1q; }
 
 if ! "$new" --version > "$dir/output" 2>&1; then heading other; sed 1q "$dir/output" | body; exit 0; fi
 if [ "$component" = etcd ]; then
-  said=
+  error=
   for name in $(if [ -n "$config" ]; then etcd_config_flags "$unit"
-    else grep '^env ' "$dir/words" | flags_of etcd | cut -d = -f 1; fi); do
+    else grep '^env ' "$dir/settings" | flags_of etcd | cut -d = -f 1; fi); do
     unknown() { env -i "$1" "--$name=" --version 2>&1 | grep -q 'flag provided but not defined'; }
     if unknown "$new" && ! unknown "$installed"; then
-      if [ -n "$config" ]; then found ignored "$name" "$name"; else found ignored "$name" "$(variable "$name")"; fi
+      if [ -n "$config" ]; then report_setting ignored "$name" "$name"; else report_setting ignored "$name" "$(variable "$name")"; fi
     fi
   done
   for name in data-dir wal-dir log-outputs; do drop_flag "$name"; done
 fi
 # Source: kubelet, `NewContainerManager`: it looks for swap after the point where this check stops it.
-if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(value fail-swap-on)" != false ]; then
+if [ "$component" = kubelet ] && [ "$(wc -l < /proc/swaps)" -gt 1 ] && [ "$(flag_value fail-swap-on)" != false ]; then
   heading swap
-  { echo "$config"; find "$(value config-dir)" -name '*.conf' 2> /dev/null | LC_ALL=C sort; } | while read -r file; do
+  { echo "$config"; find "$(flag_value config-dir)" -name '*.conf' 2> /dev/null | LC_ALL=C sort; } | while read -r file; do
     [ ! -f "$file" ] || ask kubelet-config cat -- "$file"
   done
 fi
+# Start the binary, report and remove the setting that it rejects, and repeat. Exit code 137 is the timeout's SIGKILL.
 seen=' '
 while :; do
-  start; rc=$?
-  said=$(reason)
-  if [ "$rc" = 137 ]; then said="the binary did not exit within 30s"; fi
-  if [ "$rc" = 0 ] || [ -z "$said" ]; then
+  try_start; rc=$?
+  error=$(last_error)
+  if [ "$rc" = 137 ]; then error="the binary did not exit within 30s"; fi
+  if [ "$rc" = 0 ] || [ -z "$error" ]; then
     [ "$rc" = 0 ] || grep -q -E 'secure-port 70000|no lock file specified|/dev/null/check' "$dir/output" ||
       { heading other; echo "the binary exited with code $rc" | body; }
     break
   fi
-  flag=$(named -e 's/.*(unknown flag: --|not defined: -)([A-Za-z0-9_.-]+).*/\2/p')
-  item=$(named -e 's/.*(unrecognized feature gate:|cannot set feature gate) ([A-Za-z0-9]+).*/\2/p' \
+  flag=$(extract_from_error -e 's/.*(unknown flag: --|not defined: -)([A-Za-z0-9_.-]+).*/\2/p')
+  item=$(extract_from_error -e 's/.*(unrecognized feature gate:|cannot set feature gate) ([A-Za-z0-9]+).*/\2/p' \
     -e 's/.*admission-plugins plugin "([A-Za-z0-9]+)" is unknown.*/\1/p')
   if [ -z "$flag$item" ]; then
-    flag=$(named -e 's/^(.*: )?invalid (argument|value|boolean value) ".*" for ("(-., )?--|flag -|-)([a-z0-9-]+).*/\5/p')
+    flag=$(extract_from_error -e 's/^(.*: )?invalid (argument|value|boolean value) ".*" for ("(-., )?--|flag -|-)([a-z0-9-]+).*/\5/p')
     # The message contains the value, which may be a secret.
-    [ -z "$flag" ] || said="the value of --$flag is not valid"
+    [ -z "$flag" ] || error="the value of --$flag is not valid"
   fi
-  clause=$(printf '%s\n' "$said" | grep -o -E -e "(unknown flag: --|flag provided but not defined: -)$flag\$" \
+  # One message may list several mistakes: keep only the part about this setting.
+  clause=$(printf '%s\n' "$error" | grep -o -E -e "(unknown flag: --|flag provided but not defined: -)$flag\$" \
     -e "unrecognized feature gate: $item\\>|cannot set feature gate $item to [a-z]+(, feature is locked to [a-z]+)?" \
     -e "[a-z-]+ plugin \"$item\" is unknown" | sed 1q)
-  said=${clause:-$said}
+  error=${clause:-$error}
   case $seen in *" $flag$item "*) break ;; esac
   seen="$seen$flag$item "
-  if [ -n "$flag" ]; then found flag "$flag" "-$flag"; drop_flag "$flag"
-  elif [ -n "$item" ]; then found item "$item" "$item"; drop_item "$item"
-  else heading other; printf '%s\n' "$said" | body; break
+  if [ -n "$flag" ]; then report_setting flag "$flag" "-$flag"; drop_flag "$flag"
+  elif [ -n "$item" ]; then report_setting item "$item" "$item"; drop_item "$item"
+  else heading other; printf '%s\n' "$error" | body; break
   fi
 done
 exit 0

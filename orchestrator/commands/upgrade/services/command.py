@@ -19,8 +19,8 @@ from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import checks, facts
 from orchestrator.commands.upgrade.services import plan as planner
 from orchestrator.commands.upgrade.services.checks import ServiceSituation
-from orchestrator.commands.upgrade.services.facts import HostProgram, HostService, RefusedSetting
-from orchestrator.commands.upgrade.services.plan import MANAGERS, OF_NODES, ServiceLayout
+from orchestrator.commands.upgrade.services.facts import HostBinary, HostService, RefusedSetting
+from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS, ServiceLayout
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_clock, read_situation, select_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan, PlanBuilder
@@ -38,12 +38,15 @@ if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
     from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.commands.upgrade.options import UpgradeOptions
+    from orchestrator.commands.upgrade.preflight.facts import Situation
     from orchestrator.maintenance.packages.files.facts import ProgramFile
 
+#: If a Lease has not been renewed for this long, its component no longer uses leader election.
+_ABANDONED_LEASE_S = 6 * LEADER_LEASE_S
 #: The checks for kubeadm clusters that also apply without kubeadm.
-_USUAL = (cluster.nodes, cluster.pods, hosts.clocks, hosts.ready, settings.apis, *applications.CHECKS)
+_SHARED_CHECKS = (cluster.nodes, cluster.pods, hosts.clocks, hosts.ready, settings.apis, *applications.CHECKS)
 #: The findings of other checks that need none of kubeadm's files.
-_ALSO = ("EtcdSize", "Containerd", "CriO")
+_SHARED_FINDINGS = ("EtcdSize", "Containerd", "CriO")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,71 +65,97 @@ class PreparedServices:
 # ---- detection ------------------------------------------------------------------------------------------------------
 
 
-def recognise(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
+def discover_services(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
     """Find the services, unless kubeadm runs everything, or there is nothing to do for its external etcd."""
-    seen = survey.hosts.values()
-    if any(host.machines for host in seen) or not seen:
+    reachable = survey.hosts.values()
+    if any(host.machines for host in reachable) or not reachable:
         return ClusterServices()
-    if not any(API_SERVER in host.manifests for host in seen):
+    if not any(API_SERVER in host.manifests for host in reachable):
         # Do not connect again to a kubeadm control plane node that was just unreachable.
-        silent = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
-        by_kubeadm = silent and not any(API_SERVER in host.services for host in seen)
+        control_plane_unreachable = any(node.control_plane and node.name in survey.unreachable for node in survey.nodes)
+        by_kubeadm = control_plane_unreachable and not any(API_SERVER in host.services for host in reachable)
         return ClusterServices() if by_kubeadm else Topology(app, survey.nodes).services()
-    if any(ETCD in host.manifests for host in seen) or not (with_files or any(ETCD in h.services for h in seen)):
+    if any(ETCD in host.manifests for host in reachable) or not (
+        with_files or any(ETCD in h.services for h in reachable)
+    ):
         return ClusterServices()
-    found = Topology(app, survey.nodes).services(all_nodes=False)
+    discovered = Topology(app, survey.nodes).services(all_nodes=False)
     # In a kubeadm cluster, an API server that runs as a service belongs to some application.
-    etcds = {name: replace(h, services=tuple(filter(None, [h.of(ETCD)]))) for name, h in found.hosts.items()}
-    return replace(found, hosts=etcds)
+    etcd_only = {}
+    for name, host in discovered.hosts.items():
+        etcd = host.of(ETCD)
+        etcd_only[name] = replace(host, services=(etcd,) if etcd else ())
+    return replace(discovered, hosts=etcd_only)
 
 
-def check_reached(found: ClusterServices) -> None:
+def check_reached(discovered: ClusterServices) -> None:
     """Raise if no API server was found, and a host that should have one is unreachable."""
-    if found.unreached and not found.hosts_of(API_SERVER):
-        name, (why, remedy) = next(iter(found.unreached.items()))
+    if discovered.unreached and not discovered.hosts_of(API_SERVER):
+        name, (why, remedy) = next(iter(discovered.unreached.items()))
         raise Refused(f"no node runs an API server, and {name} is unreachable: {why}", remedy=remedy)
 
 
 def read_layout(
-    reader: ClusterReader, found: ClusterServices, selected: Collection[str], components: Collection[str] = COMPONENTS
+    reader: ClusterReader,
+    discovered: ClusterServices,
+    selected: Collection[str],
+    components: Collection[str] = COMPONENTS,
 ) -> tuple[ServiceLayout, EtcdFacts]:
     """Read the binaries of the services, and the etcd members."""
-    used = list(facts.in_use(found, components))
-
-    def programs(name: str) -> dict[str, HostProgram]:
-        own = [service for host, service in used if host == name]
-        words = [word for service in own for word in (service.program, *facts.tool_names(found, name, service))]
-        return facts.parse_programs(reader.ask(name, facts.PROGRAMS, *words))
-
-    there = run_all(dict.fromkeys(name for name, _ in used), programs)
+    instances = _read_binaries(reader, discovered, components)
     try:
-        speaker, etcd = ask_members(reader, found.hosts_of(ETCD))
+        responding_host, etcd = ask_members(reader, discovered.hosts_of(ETCD))
     except (FactUnreadable, HostError):  # a check reports that
-        speaker, etcd = "", EtcdFacts()
-    placed = []
-    for name, service in used:
-        tools = [there[name][word] for word in facts.tool_names(found, name, service) if word in there[name]]
-        own = {tool.path.rpartition("/")[2]: tool.path for tool in tools if not tool.package and not tool.readonly}
-        placed.append(HostService(name, service, there[name].get(service.program, HostProgram(service.program)), own))
-    placed.sort(key=lambda p: (COMPONENTS.index(p.component), p.component == ETCD and facts.leads(etcd, p.service)))
-    members, servers = found.hosts_of(ETCD), found.hosts_of(API_SERVER)
-    places = [found.places[name] for name in dict.fromkeys((*servers, *members))]
+        responding_host = ""
+        etcd = EtcdFacts()
+
+    def upgrade_order(instance: HostService) -> tuple[int, bool]:
+        is_etcd_leader = instance.component == ETCD and facts.leads(etcd, instance.service)
+        return COMPONENTS.index(instance.component), is_etcd_leader
+
+    members = discovered.hosts_of(ETCD)
+    servers = discovered.hosts_of(API_SERVER)
+    locations = [discovered.places[name] for name in dict.fromkeys((*servers, *members))]
     layout = ServiceLayout(
-        tuple(placed),
+        tuple(sorted(instances, key=upgrade_order)),
         frozenset(selected),
-        nodes=frozenset(name for name, host in found.hosts.items() if host.node),
+        nodes=frozenset(name for name, host in discovered.hosts.items() if host.node),
         members=members,
-        snapshot=speaker,
+        snapshot=responding_host,
         servers=servers,
-        recorded=tuple(RecordedHost(place.name, network_address(place), place.provider_id) for place in places),
+        recorded=tuple(
+            RecordedHost(location.name, network_address(location), location.provider_id) for location in locations
+        ),
     )
     return layout, etcd
+
+
+def _read_binaries(
+    reader: ClusterReader, discovered: ClusterServices, components: Collection[str]
+) -> list[HostService]:
+    """Return the services in use, each with its binary and the client tools that can be replaced along with it."""
+    in_use = list(facts.in_use(discovered, components))
+    paths: dict[str, list[str]] = {}
+    for host, service in in_use:
+        paths.setdefault(host, []).extend([service.program, *facts.tool_names(discovered, host, service)])
+    binaries = run_all(paths, lambda host: facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths[host])))
+
+    instances = []
+    for host, service in in_use:
+        tools = {}
+        for name in facts.tool_names(discovered, host, service):
+            tool = binaries[host].get(name)
+            if tool and not tool.package and not tool.readonly:
+                tools[tool.path.rpartition("/")[2]] = tool.path
+        binary = binaries[host].get(service.program, HostBinary(service.program))
+        instances.append(HostService(host, service, binary, tools))
+    return instances
 
 
 def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
     """Add which components have a leader: `--leader-elect=false` is common with one control plane node."""
     leases = {component: reader.leader_lease(component) for component in MANAGERS}
-    fresh = (name for name, lease in leases.items() if lease and lease.age_s < 6 * LEADER_LEASE_S)
+    fresh = (name for name, lease in leases.items() if lease and lease.age_s < _ABANDONED_LEASE_S)
     return replace(layout, elected=frozenset(fresh))
 
 
@@ -137,19 +166,19 @@ def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
 class EtcdUpgrade:
     """The services of a cluster, and the etcd versions that `--files` provides."""
 
-    found: ClusterServices
+    discovered: ClusterServices
     layout: ServiceLayout
     members: EtcdFacts
     files: ReleaseFiles
     path: tuple[Version, ...]
 
-    def files_for(self, placed: HostService, to: Version) -> tuple[ProgramFile, ...]:
+    def files_for(self, instance: HostService, to: Version) -> tuple[ProgramFile, ...]:
         """Return the verified binary of a service, and those of its client tools that `--files` provides."""
-        tools = {name: path for name, path in placed.tools.items() if to in self.files.versions(name, [str(to)])}
-        architecture = self.found.hosts[placed.host].architecture
+        tools = {name: path for name, path in instance.tools.items() if to in self.files.versions(name, [str(to)])}
+        architecture = self.discovered.hosts[instance.host].architecture
         return tuple(
             msgspec.structs.replace(self.files.program(name, to, architecture), place=path)
-            for name, path in {placed.component: placed.service.program, **tools}.items()
+            for name, path in {instance.component: instance.service.program, **tools}.items()
         )
 
     def add_steps(self, options: UpgradeOptions, kubernetes: UpgradePath, build: PlanBuilder) -> None:
@@ -165,43 +194,45 @@ class EtcdUpgrade:
         return planner.ServicesMethod(build, self.layout, self.path, options, self.files_for)
 
     def with_findings(
-        self, reader: ClusterReader, plan: Plan, of_kubeadm: Sequence[Finding], say: Callable[[str], None]
+        self, reader: ClusterReader, plan: Plan, kubeadm_findings: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
         """Replace the etcd findings of the kubeadm checks with those for an etcd service."""
         if not self.layout.services or not (self.members.members or self.path):
-            return tuple(of_kubeadm)
+            return tuple(kubeadm_findings)
         situation = self.situation(reader, plan, say)
-        others = [f for f in of_kubeadm if f.check not in ("ExternalEtcd", "EtcdHealth", "EtcdAlarm")]
-        own = [finding for check in checks.OF_ETCD for finding in check(situation)]
-        return worst_first([*others, *own, *self.unused()])
+        others = [f for f in kubeadm_findings if f.check not in ("ExternalEtcd", "EtcdHealth", "EtcdAlarm")]
+        service_findings = [finding for check in checks.ETCD_CHECKS for finding in check(situation)]
+        return worst_first([*others, *service_findings, *self.unused_binary_notes()])
 
     def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
         """Have each new binary check the flags on its host, and read etcd's membership data."""
-        situation = ServiceSituation(self.found, self.layout, plan, self.members, self.files.versions(ETCD))
+        situation = ServiceSituation(self.discovered, self.layout, plan, self.members, self.files.versions(ETCD))
         switches: dict[str, list[tuple[HostService, Version]]] = {}
-        for placed, to in situation.switches():
-            switches.setdefault(placed.host, []).append((placed, to))
+        for instance, to in situation.switches():
+            switches.setdefault(instance.host, []).append((instance, to))
         if switches:
             say("Checking the flags with the new binaries")
         rejected = run_all(switches, lambda host: [self._check_flags(reader, *switch) for switch in switches[host]])
-        flag_checks = {
-            (host, placed.component, to): said
-            for host in switches
-            for (placed, to), said in zip(switches[host], rejected[host], strict=True)
-        }
+        flag_checks = {}
+        for host, host_switches in switches.items():
+            for (instance, to), refused in zip(host_switches, rejected[host], strict=True):
+                flag_checks[host, instance.component, to] = refused
         membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
         return replace(situation, flag_checks=flag_checks, membership=membership)
 
-    def _check_flags(self, reader: ClusterReader, placed: HostService, to: Version) -> tuple[RefusedSetting, ...]:
-        service, program = placed.service, Path(self.files_for(placed, to)[0].path)
-        words = (service.component, service.unit, str(0 if service.direct else service.pid), service.program)
+    def _check_flags(self, reader: ClusterReader, instance: HostService, to: Version) -> tuple[RefusedSetting, ...]:
+        service = instance.service
+        binary = Path(self.files_for(instance, to)[0].path)
+        args = (service.component, service.unit, str(0 if service.direct else service.pid), service.program)
         try:
-            return facts.parse_flag_check(reader.ask(placed.host, facts.CHECK_FLAGS, *words, stdin=program))
+            return facts.parse_flag_check(reader.ask(instance.host, facts.CHECK_FLAGS, *args, stdin=binary))
         except OrchestratorError as err:
-            return (RefusedSetting("other", "", "", f"the flag check failed: {str(err).rpartition('`')[2].strip()}"),)
+            cause = str(err).rpartition("`")[2].strip()  # without the quoted script
+            return (RefusedSetting("other", name="", file="", message=f"the flag check failed: {cause}"),)
 
-    def unused(self) -> Iterator[Finding]:
+    def unused_binary_notes(self) -> Iterator[Finding]:
         """Report an etcd binary in `--files` whose version is unknown."""
+        # A binary without a version in its path matches any exact version that is asked for, even 0.0.0.
         if self.layout.of(ETCD) and not self.files.versions(ETCD) and self.files.versions(ETCD, ["0.0.0"]):
             text = "--files contains an etcd binary without an etcd version in its path, so it is not used"
             remedy = "pass etcd's release archive in a second --files, or use a directory name such as etcd-v3.6.5"
@@ -210,18 +241,24 @@ class EtcdUpgrade:
 
 def read_etcd(
     reader: ClusterReader,
-    found: ClusterServices,
+    discovered: ClusterServices,
     options: UpgradeOptions,
     files: ReleaseFiles,
     components: Collection[str] = (ETCD,),
 ) -> EtcdUpgrade:
     """Read the services of these components, and find the versions that etcd goes through."""
-    if not found.of(ETCD) and not found.of(API_SERVER):
-        return EtcdUpgrade(found, ServiceLayout((), frozenset()), EtcdFacts(), files, ())
-    layout, members = read_layout(reader, found, options.nodes or (*found.hosts, *found.unreached), components)
-    own = [p.service.version for p in layout.of(ETCD) if p.host in layout.selected and p.service.installed]
-    oldest = min(filter(None, own), default=None)
-    return EtcdUpgrade(found, layout, members, files, facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ())
+    if not discovered.of(ETCD) and not discovered.of(API_SERVER):
+        return EtcdUpgrade(discovered, ServiceLayout((), frozenset()), EtcdFacts(), files, ())
+    layout, members = read_layout(
+        reader, discovered, options.nodes or (*discovered.hosts, *discovered.unreached), components
+    )
+    versions = [
+        each.service.version for each in layout.of(ETCD) if each.host in layout.selected and each.service.installed
+    ]
+    oldest = min(filter(None, versions), default=None)
+    return EtcdUpgrade(
+        discovered, layout, members, files, facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ()
+    )
 
 
 # ---- everything is a service ----------------------------------------------------------------------------------------
@@ -231,46 +268,71 @@ def prepare(
     app: Connection,
     options: UpgradeOptions,
     survey: HostSurvey,
-    found: ClusterServices,
-    ready: tuple[Finding, ...],
+    discovered: ClusterServices,
+    host_findings: tuple[Finding, ...],
     say: Callable[[str], None],
 ) -> PreparedServices:
     """Run the preflight checks and make the plan. Nothing is changed."""
     reader = app.reader
     _check_options(options)
-    selected = select_hosts(tuple(dict.fromkeys((*found.hosts, *found.unreached))), options.nodes)
+    selected = select_hosts(tuple(dict.fromkeys((*discovered.hosts, *discovered.unreached))), options.nodes)
     say("Reading the new binaries" if options.files else "Reading the services")
-    etcd = read_etcd(reader, found, options, ReleaseFiles(options.files, say), COMPONENTS)
+    etcd = read_etcd(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
     layout = replace(with_leaders(reader, etcd.layout), nodes=frozenset(node.name for node in survey.nodes))
-    etcd, current = replace(etcd, layout=layout), _current_version(layout)
+    etcd = replace(etcd, layout=layout)
+    current = _current_version(layout)
     path = _upgrade_path(layout, current, options, etcd.files) if options.files else ()
     plan = upgrade(etcd.method(PlanBuilder(plan=options.name), options), path)
-    others = [name for name, host in found.hosts.items() if not host.node]
-    clocks = {o.item: o.value for o in attempt_all(others, partial(read_clock, app)) if o.value is not None}
-    usual = replace(
+    non_nodes = [name for name, host in discovered.hosts.items() if not host.node]
+    clocks = {
+        outcome.item: outcome.value
+        for outcome in attempt_all(non_nodes, partial(read_clock, app))
+        if outcome.value is not None
+    }
+    situation = replace(
         read_situation(
             app, replace(survey, clocks={**survey.clocks, **clocks}), plan, layout.control_planes, current, path
         ),
         upgrading=tuple(name for name in selected if name in layout.nodes),
         etcd=etcd.members,
-        readiness=ready,
+        readiness=host_findings,
         at_once=options.strategy == "all-at-once",
     )
-    own = replace(
+    service_situation = replace(
         etcd.situation(reader, plan, say),
         nodes=survey.nodes,
-        api_problems=usual.api_problems,
+        api_problems=situation.api_problems,
         ca_hash=app.session.ca_sha256,
     )
-    findings = [*(f for check in _USUAL for f in check(usual)), *(f for check in checks.CHECKS for f in check(own))]
-    findings += [f for check in (cluster.etcd, settings.starts) for f in check(usual) if f.check in _ALSO]
+    findings = list(_run_checks(situation, service_situation))
     if not options.files:
         text = "the components are not installed from packages, so the upgrade needs the new binaries"
         findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}"))
-    older = [p for p in layout.services if p.component != ETCD and p.host not in layout.selected and p.behind(current)]
-    behind = () if path else tuple({p.host: f"{p.host} ({p.service.version})" for p in older}.values())
-    sorted_findings = worst_first([*findings, *etcd.unused()])
-    return PreparedServices(current, path, etcd.path, plan, sorted_findings, layout.services, behind)
+    older = [
+        each
+        for each in layout.services
+        if each.component != ETCD and each.host not in layout.selected and each.behind(current)
+    ]
+    behind = () if path else tuple({each.host: f"{each.host} ({each.service.version})" for each in older}.values())
+    return PreparedServices(
+        current=current,
+        path=path,
+        etcd=etcd.path,
+        plan=plan,
+        findings=worst_first([*findings, *etcd.unused_binary_notes()]),
+        services=layout.services,
+        behind=behind,
+    )
+
+
+def _run_checks(situation: Situation, service_situation: ServiceSituation) -> Iterator[Finding]:
+    for check in _SHARED_CHECKS:
+        yield from check(situation)
+    for service_check in checks.CHECKS:
+        yield from service_check(service_situation)
+    for finding in (*cluster.etcd(situation), *settings.kubelet_requirements(situation)):
+        if finding.check in _SHARED_FINDINGS:
+            yield finding
 
 
 def _check_options(options: UpgradeOptions) -> None:
@@ -285,7 +347,7 @@ def _check_options(options: UpgradeOptions) -> None:
 
 
 def _current_version(layout: ServiceLayout) -> Version:
-    versions = {placed.host: placed.service.version for placed in layout.of(API_SERVER)}
+    versions = {instance.host: instance.service.version for instance in layout.of(API_SERVER)}
     unknown = [name for name, version in versions.items() if version is None]
     if unknown or not versions:
         raise Refused(
@@ -298,25 +360,25 @@ def _current_version(layout: ServiceLayout) -> Version:
 def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
     """Return the versions to go through. Without `--to`, go to the next minor version, or else the newest patch."""
     wanted = parse_target(options.to, current)
-    lines = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
-    asked = [*lines, options.to] if options.to else lines
+    minors = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
+    asked = [*minors, options.to] if options.to else minors
     offered = {current, *files.versions(API_SERVER, asked), *files.versions(KUBELET, asked)}
-    there = wanted.line in {version.line for version in offered} or wanted.line < current.line
+    is_offered = any(version.line == wanted.line for version in offered)
+    default_minor = minor(wanted if is_offered else current)
+    is_downgrade = wanted.line < current.line  # `upgrade_path` refuses that
     try:
-        to = (
-            wanted if wanted.line < current.line else target(options.to or minor(wanted if there else current), offered)
-        )
+        to = wanted if is_downgrade else target(options.to or default_minor, offered)
     except Refused as err:
         others = ", ".join(map(str, sorted(offered - {current})))
         remedy = f"it contains {others}" if others else "if no path contains the version, give it in full: --to 1.37.2"
         raise Refused(f"{files.shown} does not contain Kubernetes {options.to}", remedy=remedy) from err
 
     def oldest(*components: str) -> Version:
-        versions = (p.service.version for p in layout.of(*components) if p.host in layout.selected)
+        versions = (each.service.version for each in layout.of(*components) if each.host in layout.selected)
         return min(filter(None, (current, *versions)))
 
-    path = upgrade_path(current, to, offered, workers=options.workers, kubelet=oldest(*OF_NODES, *MANAGERS))
+    path = upgrade_path(current, to, offered, workers=options.workers, kubelet=oldest(*NODE_COMPONENTS, *MANAGERS))
     # After an upgrade that stopped halfway, managers would be two minor versions behind the next API server.
     if path and oldest(*MANAGERS).line < current.line < path[0].to.line:
         path = (Stage(current, workers=True), *path)
-    return path if any(layout.behind(to, API_SERVER, *MANAGERS, *OF_NODES)) else ()
+    return path if any(layout.behind(to, API_SERVER, *MANAGERS, *NODE_COMPONENTS)) else ()

@@ -14,13 +14,13 @@ from orchestrator.maintenance.etcd.membership import members_of_node
 from orchestrator.shell import script
 
 #: A host's binaries, by path or name.
-PROGRAMS = define("programs", script(__file__, "programs.sh"), 60.0)
+READ_BINARIES = define("programs", script(__file__, "programs.sh"), 60.0)
 #: Which of a unit's flags a new binary rejects.
 CHECK_FLAGS = define("flag check", script(__file__, "check_flags.sh"), 900.0)
 
 
 @dataclass(frozen=True, slots=True)
-class HostProgram:
+class HostBinary:
     """A binary on a host."""
 
     path: str
@@ -39,7 +39,7 @@ class HostService:
 
     host: str
     service: SystemdService
-    program: HostProgram
+    program: HostBinary
     tools: Mapping[str, str] = field(default_factory=dict)  # name -> path of clients that get the service's version
 
     @property
@@ -59,57 +59,65 @@ class RefusedSetting:
     kind: str  # `flag`; `item` of a list, such as a feature gate; silently `ignored`; `other` for any other error
     name: str
     file: str  # the file that has the setting; "" if it was not found
-    said: str
+    message: str
 
 
-def parse_programs(answer: str) -> dict[str, HostProgram]:
-    """Parse the answer of `PROGRAMS`. Missing binaries are left out."""
-    programs = {}
+def parse_binaries(answer: str) -> dict[str, HostBinary]:
+    """Parse the answer of `READ_BINARIES`. Missing binaries are left out."""
+    binaries = {}
     for section in sections(answer).get("program", ()):
-        pairs = [line.partition("=")[::2] for line in section.text.splitlines()]
-        fact = dict(pairs).get
-        programs[" ".join(section.words)] = HostProgram(
-            fact("path", ""),
-            parse(fact("version", "")),
-            kept=tuple(sorted(v for key, text in pairs if key == "kept" and (v := parse(text)))),
-            package=fact("package", ""),
-            readonly=bool(fact("readonly")),
-            size_bytes=int(fact("size") or 0),
-            free_bytes=int(fact("free") or 0) * 1024,
-            units=tuple(unit for key, unit in pairs if key == "unit"),
+        values: dict[str, list[str]] = {}  # the keys `kept` and `unit` may be repeated
+        for line in section.text.splitlines():
+            key, _, value = line.partition("=")
+            values.setdefault(key, []).append(value)
+        fields = {key: texts[-1] for key, texts in values.items()}
+        kept_versions = [parse(text) for text in values.get("kept", ())]
+        binaries[" ".join(section.words)] = HostBinary(
+            path=fields.get("path", ""),
+            version=parse(fields.get("version", "")),
+            kept=tuple(sorted(filter(None, kept_versions))),
+            package=fields.get("package", ""),
+            readonly=bool(fields.get("readonly")),
+            size_bytes=int(fields.get("size") or 0),
+            free_bytes=int(fields.get("free") or 0) * 1024,
+            units=tuple(values.get("unit", ())),
         )
-    return programs
+    return binaries
 
 
 def parse_flag_check(answer: str) -> tuple[RefusedSetting, ...]:
     """Parse the answer of `CHECK_FLAGS`."""
     parts = sections(answer)
-    refused = [
-        RefusedSetting(kind, "".join(section.words[:1]), " ".join(section.words[1:]), section.text.strip())
-        for kind in ("flag", "item", "ignored", "other")
-        for section in parts.get(kind, ())
-    ]
+    refused = []
+    for kind in ("flag", "item", "ignored", "other"):
+        for section in parts.get(kind, ()):
+            name = section.words[0] if section.words else ""
+            refused.append(RefusedSetting(kind, name, file=" ".join(section.words[1:]), message=section.text.strip()))
     # Source: Kubernetes, "Set Kubelet Parameters Via A Configuration File": later drop-ins override earlier files.
     kubelet_settings: dict[str, object] = {}
     for file in parts.get("kubelet-config", ()):
         kubelet_settings.update(load_document(file.text))
     if "swap" in parts and kubelet_settings.get("failSwapOn") is not False:
-        refused.append(RefusedSetting("other", "", "", "swap is on, and failSwapOn is not false"))
+        refused.append(RefusedSetting("other", name="", file="", message="swap is on, and failSwapOn is not false"))
     return tuple(refused)
 
 
-def in_use(found: ClusterServices, components: Collection[str] = COMPONENTS) -> Iterator[tuple[str, SystemdService]]:
+def in_use(
+    discovered: ClusterServices, components: Collection[str] = COMPONENTS
+) -> Iterator[tuple[str, SystemdService]]:
     """Yield host and service, in the order of the components. A unit that is stopped and disabled is not in use."""
     for component in (component for component in COMPONENTS if component in components):
-        yield from ((host, s) for host, s in found.of(component).items() if s.runs or s.enabled)
+        yield from (
+            (host, service) for host, service in discovered.of(component).items() if service.runs or service.enabled
+        )
 
 
-def tool_names(found: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
-    """Return the clients that follow a service's version, as paths or names for `PROGRAMS`."""
+def tool_names(discovered: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
+    """Return the clients that follow a service's version, as paths or names for `READ_BINARIES`."""
     if service.component == ETCD:
         return tuple(f"{service.program.rpartition('/')[0]}/{name}" for name in ("etcdctl", "etcdutl"))
-    leading = API_SERVER if found.hosts[host].of(API_SERVER) else KUBELET
-    return ("kubectl",) if service.component == leading else ()
+    kubectl_follows = API_SERVER if discovered.hosts[host].of(API_SERVER) else KUBELET
+    return ("kubectl",) if service.component == kubectl_follows else ()
 
 
 def member_of(etcd: EtcdFacts, service: SystemdService) -> Member | None:
@@ -136,7 +144,7 @@ def etcd_path(current: Version, offered: Iterable[Version]) -> tuple[Version, ..
     return tuple(path)
 
 
-def why_not_to(etcd: EtcdFacts, to: Version) -> str:
+def etcd_skew_problem(etcd: EtcdFacts, to: Version) -> str:
     """Return why no member may start with this version yet; "" if one may."""
     # Source: etcd 3.6, `server/etcdserver/version`: the leader raises the version of the cluster some seconds after the
     # last member has a new one; the version of the storage follows. Before 3.6 there is none.
@@ -157,18 +165,26 @@ def settings_diff(service: SystemdService, refused: Iterable[RefusedSetting]) ->
         lines.append(f"--- {file or service.unit}")
         items = {setting.name for setting in settings if setting.kind == "item"}
         lines += [f"-  {_as_written(service, setting.name, file)}" for setting in settings if setting.kind != "item"]
-        for name, value in service.next_flags.items() if file != service.config_file or not file else ():
-            given = {item: item.partition("=")[0].rpartition(":")[2] for item in value.split(",")}
-            if gone := items & set(given.values()):
-                rest = ",".join(item for item, key in given.items() if key not in gone)
-                lines += [f"-  --{name}={value}", *([f"+  --{name}={rest}"] if rest else [])]
-        lines += [f"-  {name}: …" for name in sorted(items) if file and file == service.config_file]
+        if file and file == service.config_file:
+            lines += [f"-  {name}: …" for name in sorted(items)]
+        else:
+            lines += _list_flags_diff(service.next_flags, items)
     return "\n".join(lines)
+
+
+def _list_flags_diff(flags: Mapping[str, str], rejected: Collection[str]) -> Iterator[str]:
+    """Yield the diff lines that remove items from list flags, such as `B` from `--feature-gates=A=true,kube:B=true`."""
+    for flag, value in flags.items():
+        item_names = {item: item.partition("=")[0].rpartition(":")[2] for item in value.split(",")}
+        if any(name in rejected for name in item_names.values()):
+            yield f"-  --{flag}={value}"
+            if remaining := ",".join(item for item, name in item_names.items() if name not in rejected):
+                yield f"+  --{flag}={remaining}"
 
 
 def _as_written(service: SystemdService, name: str, file: str) -> str:
     value = service.next_flags.get(name, "…")
     if file and file == service.config_file:
         return f"{name}: {value}"
-    variable = service.component == ETCD and file and not file.endswith((".service", ".conf"))
-    return f"ETCD_{name.upper().replace('-', '_')}={value}" if variable else f"--{name}={value}"
+    is_variable = service.component == ETCD and file and not file.endswith((".service", ".conf"))
+    return f"ETCD_{name.upper().replace('-', '_')}={value}" if is_variable else f"--{name}={value}"

@@ -18,32 +18,34 @@ def document(services: Sequence[HostService]) -> list[RecognisedService]:
     return [
         build(
             RecognisedService,
-            placed.service,
-            host=placed.host,
-            version=str(placed.service.version or ""),
-            files=list(filter(None, (*placed.service.files, placed.service.config_file))),
-            flags=dict(sorted(placed.service.flags.items())),
+            instance.service,
+            host=instance.host,
+            version=str(instance.service.version or ""),
+            files=list(filter(None, (*instance.service.files, instance.service.config_file))),
+            flags=dict(sorted(instance.service.flags.items())),
         )
-        for placed in services
+        for instance in services
     ]
 
 
 def table(services: Sequence[HostService], *, wide: bool = False) -> list[str]:
     """Return a table with one row for all hosts that run the same service. Flags are only in the JSON document."""
     hosts: dict[tuple[str, str, str], list[str]] = {}
-    for placed in services:
-        service = placed.service
+    for instance in services:
+        service = instance.service
         unit = "" if service.unit == f"{service.component}.service" else f" ({service.unit})"
         version = f"{service.version or 'unknown'}{'' if service.runs else ', stopped'}"
-        program = service.program + ("" if service.user == "root" else f" as {service.user}")
-        hosts.setdefault((service.component + unit, version, program), []).append(placed.host)
-    rows = [(*row, names(on)) for row, on in hosts.items()]
+        binary = service.program + ("" if service.user == "root" else f" as {service.user}")
+        hosts.setdefault((service.component + unit, version, binary), []).append(instance.host)
+    rows = [(*row, names(row_hosts)) for row, row_hosts in hosts.items()]
     return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)
 
 
 def etcd_line(services: Sequence[HostService], path: Sequence[Version]) -> list[str]:
     """Return a line with the versions that etcd goes through; none if etcd is not a service."""
-    versions = [placed.service.version for placed in services if placed.component == ETCD and placed.service.version]
+    versions = [
+        instance.service.version for instance in services if instance.component == ETCD and instance.service.version
+    ]
     if not versions:
         return []
     if not path:

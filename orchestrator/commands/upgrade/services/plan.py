@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 #: The timeout for the restart of a service.
 SWITCH_S = 900.0
 MANAGERS = (CONTROLLER_MANAGER, SCHEDULER)
-OF_NODES = (KUBELET, PROXY)
+NODE_COMPONENTS = (KUBELET, PROXY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,16 +52,18 @@ class ServiceLayout:
 
     def of(self, *components: str) -> tuple[HostService, ...]:
         """Return the services of these components."""
-        return tuple(placed for placed in self.services if placed.component in components)
+        return tuple(instance for instance in self.services if instance.component in components)
 
     def behind(self, to: Version, *components: str) -> tuple[HostService, ...]:
         """Return the selected services of these components that are older than a version."""
-        return tuple(placed for placed in self.of(*components) if placed.host in self.selected and placed.behind(to))
+        return tuple(
+            instance for instance in self.of(*components) if instance.host in self.selected and instance.behind(to)
+        )
 
     @property
     def control_planes(self) -> tuple[str, ...]:
         """The hosts of API servers."""
-        return tuple(placed.host for placed in self.of(API_SERVER))
+        return tuple(instance.host for instance in self.of(API_SERVER))
 
 
 class ServicesMethod(UpgradeMethod):
@@ -76,9 +78,11 @@ class ServicesMethod(UpgradeMethod):
         files: FilesFor,
     ) -> None:
         super().__init__(build, layout.control_planes, options)
-        self.layout, self.etcd, self.files = layout, etcd, files
+        self.layout = layout
+        self.etcd = etcd
+        self.files = files
         self._switched_by: dict[str, str] = {}  # host -> the latest step that switches its API server
-        self._touched: dict[str, None] = {}
+        self._touched: dict[str, None] = {}  # the hosts that have steps, as an ordered set
         self._node_services_by_version: dict[Version, Mapping[str, list[HostService]]] = {}
 
     def title(self, path: Sequence[Stage]) -> str:
@@ -147,7 +151,7 @@ class ServicesMethod(UpgradeMethod):
     def _node_services(self, to: Version) -> Mapping[str, list[HostService]]:
         """Return host -> its kubelet and kube-proxy, if they need the version."""
         if to not in self._node_services_by_version:
-            self._node_services_by_version[to] = _by_host(self.layout.behind(to, *OF_NODES))
+            self._node_services_by_version[to] = _by_host(self.layout.behind(to, *NODE_COMPONENTS))
         return self._node_services_by_version[to]
 
     def _control_plane_nodes(self, to: Version) -> list[str]:
@@ -159,10 +163,10 @@ class ServicesMethod(UpgradeMethod):
             return
         self.snapshot(to)
         lanes = []
-        for name, own in _by_host(services).items():
+        for name, host_services in _by_host(services).items():
             self._touched[name] = None
-            programs = tuple(file for placed in own for file in self.files(placed, to))
-            lanes.append([self.build.step(name, StageFiles.Params(programs=programs), STAGE_FILES_S)])
+            binaries = tuple(file for instance in host_services for file in self.files(instance, to))
+            lanes.append([self.build.step(name, StageFiles.Params(programs=binaries), STAGE_FILES_S)])
         self.build.wave(*lanes)
 
     def _member_steps(self, member: HostService, to: Version) -> Steps:
@@ -176,7 +180,7 @@ class ServicesMethod(UpgradeMethod):
     def _server_steps(self, server: HostService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
         lane: Steps = [self.steps.baseline(server.host)]
-        if all(placed.service.runs for placed in self.layout.of(API_SERVER)):
+        if all(instance.service.runs for instance in self.layout.of(API_SERVER)):
             lane.append(self.steps.gate(server.host, "before", "api"))
         restart = [
             *self.steps.hand_over(server.host),
@@ -206,19 +210,19 @@ class ServicesMethod(UpgradeMethod):
 
     def _switches(self, services: Iterable[HostService], to: Version, drain: Step[DrainParams] | None = None) -> Steps:
         """Switch services of one host, one after another."""
-        servers = {placed.host: placed.service.unit for placed in self.layout.of(API_SERVER)}
+        servers = {instance.host: instance.service.unit for instance in self.layout.of(API_SERVER)}
         steps: Steps = []
-        for placed in services:
+        for instance in services:
             params = msgspec.structs.replace(
-                _switch(self.layout, placed, to, drain),
-                tools=tuple(file.place for file in self.files(placed, to)[1:]),
-                servers=None if placed.component == ETCD else servers,
+                _switch_params(self.layout, instance, to, drain),
+                tools=tuple(file.place for file in self.files(instance, to)[1:]),
+                servers=None if instance.component == ETCD else servers,
                 after=dict(self._switched_by),
                 close_connections=self.options.close_connections,
             )
-            steps.append(self.build.step(placed.host, params, SWITCH_S, f":{placed.component}"))
-            if placed.component == API_SERVER:
-                self._switched_by[placed.host] = steps[-1].id
+            steps.append(self.build.step(instance.host, params, SWITCH_S, f":{instance.component}"))
+            if instance.component == API_SERVER:
+                self._switched_by[instance.host] = steps[-1].id
         return steps
 
     def _with_hooks(self, host: str, steps: Steps) -> Steps:
@@ -227,27 +231,27 @@ class ServicesMethod(UpgradeMethod):
 
 def _by_host(services: Iterable[HostService]) -> Mapping[str, list[HostService]]:
     hosts: dict[str, list[HostService]] = {}
-    for placed in services:
-        hosts.setdefault(placed.host, []).append(placed)
+    for instance in services:
+        hosts.setdefault(instance.host, []).append(instance)
     return hosts
 
 
-def _switch(
-    layout: ServiceLayout, placed: HostService, to: Version, drain: Step[DrainParams] | None
+def _switch_params(
+    layout: ServiceLayout, instance: HostService, to: Version, drain: Step[DrainParams] | None
 ) -> SwitchService.Params:
-    in_pod = placed.host in layout.members and placed.host not in [member.host for member in layout.of(ETCD)]
-    restarts_member = placed.component == ETCD or (placed.component == KUBELET and in_pod)
+    has_etcd_pod = instance.host in layout.members and instance.host not in [member.host for member in layout.of(ETCD)]
+    restarts_member = instance.component == ETCD or (instance.component == KUBELET and has_etcd_pod)
     return SwitchService.Params(
-        component=placed.component,
-        unit=placed.service.unit,
-        program=placed.service.program,
+        component=instance.component,
+        unit=instance.service.unit,
+        program=instance.service.program,
         version=str(to),
         control_planes=layout.control_planes,
         members=layout.members if restarts_member else (),
-        elected=placed.component in layout.elected,
+        elected=instance.component in layout.elected,
         drain=drain.params if drain else None,
         drained=drain.id if drain else "",
-        takes_out=placed.component in (ETCD, API_SERVER),
+        takes_out=instance.component in (ETCD, API_SERVER),
     )
 
 
@@ -267,27 +271,30 @@ def rollback(
     name = services[0].host
     build = PlanBuilder(plan=options.name, without_api=api_down)
     steps = MaintenanceSteps(build, layout.control_planes, options, reason=f"back to {to}")
-    of_node = [placed for placed in reversed(services) if placed.component in OF_NODES]
-    others = [placed for placed in reversed(services) if placed.component not in OF_NODES]
+    node_services = [instance for instance in reversed(services) if instance.component in NODE_COMPONENTS]
+    control_plane_services = [instance for instance in reversed(services) if instance.component not in NODE_COMPONENTS]
 
-    def back(placed: HostService, drain: Step[DrainParams] | None = None) -> Step[Any]:
-        own = tuple(path for path in placed.tools.values() if path in tools)
-        params = msgspec.structs.replace(_switch(layout, placed, to, drain), tools=own, rollback=True)
-        return build.step(name, params, SWITCH_S, f":{placed.component}")
+    def switch_back(instance: HostService, drain: Step[DrainParams] | None = None) -> Step[Any]:
+        its_tools = tuple(path for path in instance.tools.values() if path in tools)
+        params = msgspec.structs.replace(_switch_params(layout, instance, to, drain), tools=its_tools, rollback=True)
+        return build.step(name, params, SWITCH_S, f":{instance.component}")
 
-    is_node = bool(of_node) and name in layout.nodes and not api_down
+    is_node = bool(node_services) and name in layout.nodes and not api_down
 
     def work(drain: Step[DrainParams] | None) -> Steps:
-        lane = [*(back(placed, drain) for placed in of_node), *(back(placed) for placed in others)]
-        if any(placed.component in (ETCD, API_SERVER) for placed in others):
+        lane = [
+            *(switch_back(instance, drain) for instance in node_services),
+            *(switch_back(instance) for instance in control_plane_services),
+        ]
+        if any(instance.component in (ETCD, API_SERVER) for instance in control_plane_services):
             lane = [*steps.hand_over(name), *lane, *steps.take_back(name)]
         if is_node:
-            version = str(to) if of_node[-1].component == KUBELET else ""
+            version = str(to) if node_services[-1].component == KUBELET else ""
             lane.append(steps.gate(name, "back", "node", "daemons", version=version, rollback=True))
         return lane
 
     # A kubelet that is not running stops no pods, so a drain would wait forever.
-    can_drain = is_node and all(placed.service.runs for placed in of_node)
+    can_drain = is_node and all(instance.service.runs for instance in node_services)
     lane = steps.out_of_service(name, work) if can_drain else work(None)
     lane = options.hooks.around(build, name, lane)
     build.wave([*lane, build.step(name, TidyHost.Params(), PATCH_S)])

@@ -12,10 +12,13 @@ for name; do
     [ -w "${path%/*}" ] || echo "readonly=yes"
     echo "free=$(df -P -k "${path%/*}" | awk 'END { print $4 }')"
     echo "size=$(wc -c < "$path")"
+    # The package that owns the file, according to dpkg or rpm. rpm's "is not owned by any package" has spaces.
     echo "package=$({ dpkg-query -S "$path" | sed 's/: .*//' | grep . || rpm -qf --qf '%{NAME}' "$path" | grep -v ' '; } 2> /dev/null | sed 1q)"
+    # The stored versions are at .orchestrator/VERSION/NAME, in the binary's directory.
     for file in "$(kept_at "$path" '*' | sed 's#/\*/.*##')"/*/"${path##*/}"; do
       if [ -f "$file" ]; then file=${file%/*}; echo "kept=${file##*/}"; fi
     done
+    # The active units that start this binary, without their aliases.
     grep -l -s -E "^ExecStart *= *[-+!@]*$path([[:space:]\\\\]|\$)" /etc/systemd/system/*.service | while read -r file; do
       if [ ! -L "$file" ] && systemctl is-active -q "${file##*/}"; then echo "unit=${file##*/}"; fi
     done

@@ -39,20 +39,24 @@ def prepare(
 
     `nodes` is None if no API server responds.
     """
-    reader, found = app.reader, _find(app, host, nodes)
-    by_kubeadm = not found.of(API_SERVER)
-    if by_kubeadm and host not in found.of(ETCD):
+    reader = app.reader
+    discovered = _discover_services(app, host, nodes)
+    by_kubeadm = not discovered.of(API_SERVER)
+    if by_kubeadm and host not in discovered.of(ETCD):
         return None
-    if host in found.unreached:
-        raise Refused(f"{host} is unreachable: {found.unreached[host][0]}", remedy=found.unreached[host][1])
-    select_hosts(tuple(found.hosts), [host])
-    layout, etcd = read_layout(reader, found, [host], (ETCD,) if by_kubeadm else COMPONENTS)
+    if host in discovered.unreached:
+        reason, remedy = discovered.unreached[host]
+        raise Refused(f"{host} is unreachable: {reason}", remedy=remedy)
+    select_hosts(tuple(discovered.hosts), [host])
+    layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if by_kubeadm else COMPONENTS)
     # On a kubeadm control plane node, etcd is only rolled back while its own upgrade is incomplete.
-    versions = {placed.service.running for placed in layout.of(ETCD)}
-    if by_kubeadm and found.hosts[host].node and len(versions) == 1 and None not in versions:
+    versions = {instance.service.running for instance in layout.of(ETCD)}
+    etcd_is_uniform = len(versions) == 1 and None not in versions
+    if by_kubeadm and discovered.hosts[host].node and etcd_is_uniform:
         return None
     if running := parse_at_work(reader.ask(host, queries.KEPT)):
-        find, resume = suggest.orchestrator("runs"), suggest.orchestrator("resume RUN")
+        find = suggest.orchestrator("runs")
+        resume = suggest.orchestrator("resume RUN")
         raise Refused(
             f"commands are still running on {host}: {', '.join(running)}",
             remedy=f"wait for them, or find their run with `{find}` and continue it with `{resume}`",
@@ -64,17 +68,17 @@ def prepare(
     target = rollback_target(layout, host, etcd, nodes or ())
     if target.note:
         say(target.note)
-    paths = [path for placed in target.services for path in placed.tools.values()]
-    tools = facts.parse_programs(reader.ask(host, facts.PROGRAMS, *paths))
-    kept = [path for path, tool in tools.items() if target.to in tool.kept]
+    paths = [path for instance in target.services for path in instance.tools.values()]
+    tools = facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths))
+    tools_to_roll_back = [path for path, tool in tools.items() if target.to in tool.kept]
     can_move = nodes is not None and len(layout.control_planes) > 1
     address = find_address(reader, layout.control_planes, app.session.server) if can_move else None
     options = replace(options, api_address=address)
-    plan = planner.rollback(layout, target.services, target.to, kept, options, api_down=nodes is None)
+    plan = planner.rollback(layout, target.services, target.to, tools_to_roll_back, options, api_down=nodes is None)
     return target.to, plan, address
 
 
-def _find(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
+def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
     """Find the services if kubeadm does not manage the cluster, or the last upgrade switched some on this host."""
     run = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
     switched = run is not None and any(step.node == host for step in run.plan.steps_of(SwitchService.Params))

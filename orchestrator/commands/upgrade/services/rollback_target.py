@@ -29,47 +29,60 @@ class ServiceRollbackTarget:
     note: str = ""  # what is not rolled back, and why
 
 
-def kept_version(placed: HostService) -> Version | None:
+def previous_version(instance: HostService) -> Version | None:
     """Return the version before the service's last switch; that of its binary if a rollback stopped halfway."""
-    installed, running = placed.service.installed, placed.service.running
+    installed = instance.service.installed
+    running = instance.service.running
     if installed and running and installed < running:
         return installed
-    return max((version for version in placed.program.kept if installed and version < installed), default=None)
+    return max((version for version in instance.program.kept if installed and version < installed), default=None)
 
 
 def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> ServiceRollbackTarget:
     """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left."""
-    own = [placed for placed in layout.services if placed.host == host]
-    member = next((placed for placed in own if placed.component == ETCD), None)
-    kubernetes = [placed for placed in own if placed is not member]
-    newest = max(filter(None, (placed.service.version for placed in kubernetes)), default=None)
-    back = {p.component: (p, v) for p in kubernetes if p.service.version == newest and (v := kept_version(p))}
-    if member and (to := kept_version(member)) and (not back or not member.service.runs):
+    host_services = [instance for instance in layout.services if instance.host == host]
+    member = next((instance for instance in host_services if instance.component == ETCD), None)
+    kubernetes = [instance for instance in host_services if instance is not member]
+    newest = max(filter(None, (instance.service.version for instance in kubernetes)), default=None)
+    candidates: dict[Version, list[HostService]] = {}  # by the version that they would return to
+    for instance in kubernetes:
+        previous = previous_version(instance)
+        if previous and instance.service.version == newest:
+            candidates.setdefault(previous, []).append(instance)
+    to = previous_version(member) if member else None
+    if member and to and (not candidates or not member.service.runs):
         _check_data(member, to, etcd)
         return ServiceRollbackTarget(to, (member,))
-    if not back:
+    if not candidates:
         raise Refused(
             f"{host} has no older binaries to roll back to",
             remedy="only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
         )
-    to = max(version for _, version in back.values())
-    services = tuple(placed for placed, version in back.values() if version == to)
-    # Source: "Version Skew Policy": nothing may be newer than any API server.
-    clients = [
-        (p.host, p.service.version)
-        for p in layout.services
-        if p.component not in (ETCD, API_SERVER) and p not in services
-    ]
-    clients += [(node.name, parse(node.kubelet_version)) for node in nodes if node.name != host]
-    newer = list(dict.fromkeys(name for name, version in clients if version and version.line > to.line))
-    if not newer or not any(placed.component == API_SERVER for placed in services):
+    to = max(candidates)
+    services = tuple(candidates[to])
+    newer = _hosts_with_newer_clients(layout, services, [node for node in nodes if node.name != host], to)
+    if not newer or not any(instance.component == API_SERVER for instance in services):
         return ServiceRollbackTarget(to, services)
     why = f"components on {names(newer)} would be newer than its API server"
     if len(services) == 1:
         remedy = f"continue the upgrade, or roll those back first: {suggest.orchestrator('upgrade rollback', newer[0])}"
         raise Refused(f"cannot roll back {host} to {to}: {why}", remedy=remedy)
     note = f"The API server on {host} stays at {newest}: {why}. Roll those back, then {host} again."
-    return ServiceRollbackTarget(to, tuple(placed for placed in services if placed.component != API_SERVER), note)
+    return ServiceRollbackTarget(to, tuple(instance for instance in services if instance.component != API_SERVER), note)
+
+
+def _hosts_with_newer_clients(
+    layout: ServiceLayout, rolled_back: Sequence[HostService], other_nodes: Sequence[Node], to: Version
+) -> list[str]:
+    """Return the hosts with a component that would be newer than an API server at `to`."""
+    # Source: "Version Skew Policy": nothing may be newer than any API server.
+    clients = [
+        (instance.host, instance.service.version)
+        for instance in layout.services
+        if instance.component not in (ETCD, API_SERVER) and instance not in rolled_back
+    ]
+    clients += [(node.name, parse(node.kubelet_version)) for node in other_nodes]
+    return list(dict.fromkeys(name for name, version in clients if version and version.line > to.line))
 
 
 def _check_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:

@@ -11,7 +11,7 @@ from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.services import read_service
-from orchestrator.commands.upgrade.services.facts import member_of, why_not_to
+from orchestrator.commands.upgrade.services.facts import etcd_skew_problem, member_of
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import (
     Blocked,
@@ -43,8 +43,9 @@ SWITCH = script(__file__, "switch.sh")
 LASTS_S = 3
 #: How long a process that stays up may take to become ready.
 READY_S = 300.0
-#: The exit codes of `SWITCH` if the old binary is running again, and if nothing runs.
-SWITCHED_BACK, STILL_DOWN = 3, 4
+#: The exit codes of `SWITCH`.
+SWITCHED_BACK = 3  # the old binary is running again
+STILL_DOWN = 4  # nothing is running
 #: This many restarts by systemd count as a crash loop. A single one may be due to API downtime.
 CRASHES = 3
 
@@ -85,7 +86,9 @@ class SwitchService(Converge):
         left: list[str] = []  # the pods that a drain would evict
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        params, service, job = step.params, _read(reader, step), packages.job_status(reader, step)
+        params = step.params
+        service = _read_service(reader, step)
+        job = packages.job_status(reader, step)
         has_version = str(service.running) == params.version and str(service.installed) == params.version
         facts = self.Facts(
             installed=str(service.installed or ""),
@@ -94,14 +97,16 @@ class SwitchService(Converge):
             trace=job.state,
         )
         if facts.switched:
-            return replace(facts, problem=_why_not_ready(reader, step, service))
+            return replace(facts, problem=_readiness_problem(reader, step, service))
         servers = {name: read_service(reader, name, API_SERVER, unit) for name, unit in (params.servers or {}).items()}
-        facts = replace(facts, servers={name: str((each and each.version) or "") for name, each in servers.items()})
+        facts = replace(
+            facts, servers={name: str(each.version or "") if each else "" for name, each in servers.items()}
+        )
         if not params.drain:
             return facts
         pods = classify_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
-        left = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
-        return replace(facts, unschedulable=reader.node(step.node).unschedulable, left=left)
+        evictable = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
+        return replace(facts, unschedulable=reader.node(step.node).unschedulable, left=evictable)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
@@ -126,7 +131,7 @@ class SwitchService(Converge):
         _wait_until_ready(writer, step, run)
 
 
-def _read(reader: ClusterReader, step: Step[SwitchService.Params]) -> SystemdService:
+def _read_service(reader: ClusterReader, step: Step[SwitchService.Params]) -> SystemdService:
     service = read_service(reader, step.node, step.params.component, step.params.unit)
     if service is None:
         text = f"{step.node}: the unit {step.params.unit} is missing or masked"
@@ -136,8 +141,10 @@ def _read(reader: ClusterReader, step: Step[SwitchService.Params]) -> SystemdSer
 
 
 def _skew(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
-    """Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer."""
-    params, version = step.params, packages.target_version(step)
+    """Block the switch if an API server is too old for the new version."""
+    # Source: Kubernetes "Version Skew Policy": API servers are within one minor version, and nothing is newer.
+    params = step.params
+    version = packages.target_version(step)
     oldest_minor = version.minor - 1 if params.component == API_SERVER else version.minor
     for name, text in facts.servers.items():
         server = parse(text)
@@ -163,20 +170,24 @@ def _not_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params], w
 
 def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     """Wait until the other etcd members have a quorum, and a version that is compatible with the new one."""
-    service, to = _read(reader, step), packages.target_version(step)
+    service = _read_service(reader, step)
+    to = packages.target_version(step)
+    others_first = sorted(step.params.members, key=lambda host: host == step.node)
 
-    def why_not() -> str:
+    def find_problem() -> str:
         try:
-            speaker, etcd = ask_members(reader, sorted(step.params.members, key=step.node.__eq__))
+            responding_host, etcd = ask_members(reader, others_first)
         except (FactUnreadable, HostError) as err:
             return f"no etcd member responds; {err}"
-        if not speaker:
+        if not responding_host:
             return "no etcd member responds"
         member = member_of(etcd, service)
-        return has_quorum_without(etcd, [member.id] if member else []) or why_not_to(etcd, to)
+        return has_quorum_without(etcd, [member.id] if member else []) or etcd_skew_problem(etcd, to)
 
     # Starting a member that is down cannot cost the quorum.
-    if (service.runs or not step.params.rollback) and (why := poll_until_clear(run, why_not, QUORUM_WAIT_S)):
+    if step.params.rollback and not service.runs:
+        return
+    if why := poll_until_clear(run, find_problem, QUORUM_WAIT_S):
         status = suggest.orchestrator("etcd status")
         raise Refused(
             f"{step.node}: cannot restart its etcd member: {why}",
@@ -187,36 +198,37 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Para
 def _switch(
     writer: ClusterWriter, step: Step[SwitchService.Params], facts: SwitchService.Facts, run: StepContext
 ) -> None:
-    params, service = step.params, _read(writer, step)
+    params = step.params
+    service = _read_service(writer, step)
     before = run.first_facts(facts).installed
-    back = "" if params.rollback or before == params.version else before
+    fallback_version = "" if params.rollback or before == params.version else before
     port = _client_port(service) if params.close_connections else ""
     argv = invocation(
         SWITCH,
         unit=params.unit,
         program=params.program,
         version=params.version,
-        before=back,
+        before=fallback_version,
         lasts=str(LASTS_S),
         port=port,
         tools=params.tools,
     )
     try:
-        done = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
+        result = packages.run_job(writer, step, argv, run, restart=facts.trace == "ended")
     except HostError as err:
         err.remedy = f"{err.remedy}\n{_recovery_hint(step, switched=True)}"
         raise
-    if done.rc:
-        said = done.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
+    if result.rc:
+        reason = result.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
         states = {
-            SWITCHED_BACK: f"\nrolled back: {back} is running",
-            STILL_DOWN: f"\n{back} was restored, but also fails",
+            SWITCHED_BACK: f"\nrolled back: {fallback_version} is running",
+            STILL_DOWN: f"\n{fallback_version} was restored, but also fails",
         }
-        state = states.get(done.rc, "") if back else ""
+        state = states.get(result.rc, "") if fallback_version else ""
         raise CommandFailed(
-            f"{step.node}: {params.component} {params.version} failed to start: {said}{state}",
-            remedy=_recovery_hint(step, switched=done.rc != SWITCHED_BACK),
-            rc=done.rc,
+            f"{step.node}: {params.component} {params.version} failed to start: {reason}{state}",
+            remedy=_recovery_hint(step, switched=result.rc != SWITCHED_BACK),
+            rc=result.rc,
         )
 
 
@@ -227,20 +239,21 @@ def _client_port(service: SystemdService) -> str:
 
 
 def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
-    params, first = step.params, _read(reader, step)
+    params = step.params
+    initial = _read_service(reader, step)
     renewals: set[float] = set()
 
     def fail(why: str) -> GoalNotReached:
         text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
         return GoalNotReached(text, remedy=_recovery_hint(step, switched=True))
 
-    def why_not() -> str:
+    def find_problem() -> str:
         try:
-            service = _read(reader, step)
-            if service.restarts >= first.restarts + CRASHES or service.state.startswith(("failed", "inactive")):
+            service = _read_service(reader, step)
+            if service.restarts >= initial.restarts + CRASHES or service.state.startswith(("failed", "inactive")):
                 raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
             if not params.elected or not service.runs:
-                return _why_not_ready(reader, step, service)
+                return _readiness_problem(reader, step, service)
             # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
             lease = reader.leader_lease(params.component)
         except OrchestratorError as err:
@@ -248,23 +261,23 @@ def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], r
         renewals.add(lease.at if lease else 0.0)
         return "" if len(renewals) > 1 else f"no {params.component} has renewed the lease yet"
 
-    if why := poll_until_clear(run, why_not, READY_S):
+    if why := poll_until_clear(run, find_problem, READY_S):
         raise fail(why)
 
 
-def _why_not_ready(reader: ClusterReader, step: Step[SwitchService.Params], service: SystemdService) -> str:
+def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], service: SystemdService) -> str:
     """Return why a service is not ready; "" if it is. Kubelets are covered by the health checks."""
     if not service.runs:
         return f"{service.unit} is {service.state}"
     try:
         if service.component == API_SERVER:
             return parse_api(reader.ask(step.node, queries.API, "0"))[0]
-        return _why_not_member(reader, step.node, service, service.running) if service.component == ETCD else ""
+        return _member_problem(reader, step.node, service, service.running) if service.component == ETCD else ""
     except FactUnreadable as err:  # a starting server gives incomplete responses
         return str(err)
 
 
-def _why_not_member(reader: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
+def _member_problem(reader: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
     etcd = read_members(reader, [host])
     member = member_of(etcd, service)
     status = etcd.answered.get(member.id) if member else None

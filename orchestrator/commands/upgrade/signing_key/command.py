@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import math
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts.limits import CERTIFICATE_EXPIRY_WARNING_S
@@ -50,12 +50,21 @@ class KeyRenewals:
         """Add a wave for the hosts that get a key."""
 
         def lane(node: str) -> Iterator[Step[RenewSigningKey.Params]]:
-            for number, each in enumerate(self.renewals[node]):
-                params = RenewSigningKey.Params(path=each.path, key=_encoded(each.key))
-                yield build.step(node, params, FILE_S, f":{number + 1}" if number else "")
+            for number, renewal in enumerate(self.renewals[node], start=1):
+                params = RenewSigningKey.Params(path=renewal.path, key=_encoded(renewal.key))
+                id_suffix = f":{number}" if number > 1 else ""
+                yield build.step(node, params, FILE_S, id_suffix)
 
         if any(self.renewals.values()):
             build.wave(*map(lane, self.renewals))
+
+
+@dataclass(frozen=True, slots=True)
+class _HostKeys:
+    """The keys that one host needs, and the packages that it is offered once it has them."""
+
+    renewals: tuple[KeyRenewal, ...]
+    offers: Mapping[str, AvailablePackages]  # by minor version
 
 
 def parse_fingerprint(text: str) -> str:
@@ -77,18 +86,35 @@ def find_renewals(
     now: float,
 ) -> KeyRenewals:
     """Find the keys that hosts need. Raise for an untrusted key: the preflight runs a kubeadm that it signed."""
-    found = run_all(list(packages), lambda node: _renew(reader, node, packages[node], now))
-    renewals = {node: own for node, (_, own) in found.items()}
-    untrusted: dict[str, list[tuple[str, KeyRenewal]]] = {}
-    for node, each in ((node, each) for node, own in renewals.items() for each in own):
-        if not each.extends and each.key.fingerprint not in trusted:
-            untrusted.setdefault(each.key.fingerprint, []).append((node, each))
-    for fingerprint, needing in untrusted.items():
-        known = {key.fingerprint: key for _, each in needing for key in each.known}
+    hosts = run_all(list(packages), lambda node: _find_host_keys(reader, node, packages[node], now))
+    renewals = {node: host.renewals for node, host in hosts.items()}
+    _require_trust(renewals, trusted, confirm, now)
+    notes: list[Finding] = []
+    for node, host in hosts.items():
+        notes += _notes(node, host.offers, host.renewals, now)
+    return KeyRenewals({node: host.offers for node, host in hosts.items()}, renewals, tuple(notes))
+
+
+def _require_trust(
+    renewals: Mapping[str, Collection[KeyRenewal]],
+    trusted: Collection[str],
+    confirm: Callable[[str], bool] | None,
+    now: float,
+) -> None:
+    """Raise Refused unless the user trusts each new key, with `--trust-key` or by confirming it."""
+    untrusted: dict[str, dict[str, KeyRenewal]] = {}  # fingerprint -> node -> the renewal that adds the key
+    for node, node_renewals in renewals.items():
+        for renewal in node_renewals:
+            if not renewal.extends and renewal.key.fingerprint not in trusted:
+                untrusted.setdefault(renewal.key.fingerprint, {})[node] = renewal
+
+    for fingerprint, by_node in untrusted.items():
+        known = {key.fingerprint: key for renewal in by_node.values() for key in renewal.known}
+        new_key = next(iter(by_node.values())).key
         lines = [
-            f"the package repository of {names([node for node, _ in needing])} has a new signing key",
+            f"the package repository of {names(list(by_node))} has a new signing key",
             *(f"  known: {_described(key, now)}" for key in known.values()),
-            f"  new:   {_described(needing[0][1].key, now)}",
+            f"  new:   {_described(new_key, now)}",
         ]
         if not confirm or not confirm("\n".join(lines)):
             raise Refused(
@@ -96,72 +122,103 @@ def find_renewals(
                 remedy="compare the fingerprint with the one that the repository's owner publishes, then trust it",
                 with_flags=(f"--trust-key {fingerprint}",),
             )
-    notes = [note for node, (offers, own) in found.items() for note in _notes(node, offers, own, now)]
-    return KeyRenewals({node: offers for node, (offers, _) in found.items()}, renewals, tuple(notes))
 
 
-def _renew(
-    reader: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float
-) -> tuple[dict[str, AvailablePackages], tuple[KeyRenewal, ...]]:
-    """Return what a host is offered once it has the keys that it needs, and those keys."""
-    keyrings = {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}
+def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float) -> _HostKeys:
+    """Find the keys that a host needs, and read the repositories that apt has refused again with those keys."""
+    keyrings = _keyrings(offers)
+    published = _published_keys(offers)
     # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
-    valid = (key for offer in offers.values() for key in offer.published if key.expires > now and key.is_valid)
-    published = {key.fingerprint: key for key in sorted(valid, key=lambda key: key.expires)}
-    candidates = [
-        KeyRenewal(path, key, (copy,))
-        for path, keys in keyrings.items()
-        for copy in {each.fingerprint: each for each in sorted(keys, key=lambda each: each.expires)}.values()
-        if (key := published.get(copy.fingerprint)) and key.extends(copy)
-    ]
-    renewals = list(candidates)
+    valid = _latest_copies(key for key in published if key.expires > now and key.is_valid)
+    renewals = list(_extended_keys(keyrings, valid))
+
     # A new key counts only where apt refuses the repository without it: mirrors that sign by themselves may still
-    # publish the original's key. It never goes where apt would trust it for all repositories.
-    known = tuple(key for keys in keyrings.values() for key in keys)
-    for path in [path for path in keyrings if not path.startswith(TRUSTED)][:1]:
-        new = published.keys() - {key.fingerprint for key in known}
-        candidates += [KeyRenewal(path, published[fingerprint], known) for fingerprint in sorted(new)]
+    # publish the original's key.
+    candidates = [*renewals, *_new_keys(keyrings, valid)]
+    refused_minors = [minor for minor, offer in offers.items() if offer.error and not offer.absent]
     updated = dict(offers)
-    for minor in (minor for minor, offer in offers.items() if offer.error and not offer.absent):
-        for each in candidates:
-            again = parse_available(reader.ask(node, APT.offers, minor, _encoded(each.key)))
-            if not again.error or again.absent:
-                updated[minor] = replace(again, with_key=_encoded(each.key))
-                if each not in renewals:
-                    renewals.append(each)
+    for minor in refused_minors:
+        for candidate in candidates:
+            retried = parse_available(reader.ask(node, APT.offers, minor, _encoded(candidate.key)))
+            if not retried.error or retried.absent:
+                updated[minor] = replace(retried, with_key=_encoded(candidate.key))
+                if candidate not in renewals:
+                    renewals.append(candidate)
                 break
-    for each in renewals:
-        keyrings[each.path] = (*keyrings[each.path], each.key)
-    expiries = key_expiries(keyrings, [key for offer in offers.values() for key in offer.published])
-    return {minor: replace(offer, keys=expiries) for minor, offer in updated.items()}, tuple(renewals)
+
+    for renewal in renewals:
+        keyrings[renewal.path] += (renewal.key,)
+    expiries = key_expiries(keyrings, published)
+    return _HostKeys(tuple(renewals), {minor: replace(offer, keys=expiries) for minor, offer in updated.items()})
+
+
+def _keyrings(offers: Mapping[str, AvailablePackages]) -> dict[str, tuple[PgpKey, ...]]:
+    """Return the keys that a host has, by the path of their file."""
+    keyrings: dict[str, tuple[PgpKey, ...]] = {}
+    for offer in offers.values():
+        keyrings.update(offer.keyrings)
+    return keyrings
+
+
+def _published_keys(offers: Mapping[str, AvailablePackages]) -> list[PgpKey]:
+    return [key for offer in offers.values() for key in offer.published]
+
+
+def _latest_copies(keys: Iterable[PgpKey]) -> dict[str, PgpKey]:
+    """Return the copy of each key that expires last, by fingerprint."""
+    return {key.fingerprint: key for key in sorted(keys, key=lambda key: key.expires)}
+
+
+def _extended_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str, PgpKey]) -> Iterator[KeyRenewal]:
+    """Yield the host's keys that the repository now publishes with a later expiry date."""
+    for path, keys in keyrings.items():
+        for fingerprint, host_copy in _latest_copies(keys).items():
+            key = published.get(fingerprint)
+            if key and key.extends(host_copy):
+                yield KeyRenewal(path, key, known=(host_copy,))
+
+
+def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str, PgpKey]) -> list[KeyRenewal]:
+    """Return the published keys that the host lacks. They never go where apt would trust them for all repositories."""
+    paths = [path for path in keyrings if not path.startswith(TRUSTED)]
+    if not paths:
+        return []
+    known = tuple(key for keys in keyrings.values() for key in keys)
+    new_fingerprints = published.keys() - {key.fingerprint for key in known}
+    return [KeyRenewal(paths[0], published[fingerprint], known) for fingerprint in sorted(new_fingerprints)]
 
 
 def _notes(
     node: str, offers: Mapping[str, AvailablePackages], renewals: Collection[KeyRenewal], now: float
 ) -> Iterator[Finding]:
     """Report revoked keys, and when each copy expires. The preflight warns about those that expire soon."""
-    revoked = {key.fingerprint for offer in offers.values() for key in offer.published if key.revoked}
-    for path, keys in {path: keys for offer in offers.values() for path, keys in offer.keyrings.items()}.items():
+    revoked = {key.fingerprint for key in _published_keys(offers) if key.revoked}
+    for path, keys in _keyrings(offers).items():
         for key in (key for key in keys if key.fingerprint in revoked and not key.revoked):
             text = f"the signing key {key.fingerprint} has been revoked, but apt still trusts it: {path}"
             yield Finding("RepositoryKey", Severity.WARNING, node, text, "ask the repository's owner for the new key")
-    for each in renewals:
-        if each.extends:
-            before, after = _expiry(each.known[0].expires, now), _expiry(each.key.expires, now)
+    for renewal in renewals:
+        if renewal.extends:
+            before = _expiry(renewal.known[0].expires, now)
+            after = _expiry(renewal.key.expires, now)
             text = f"{before}; the upgrade renews it, and then it {after}"
         else:
-            text = f"is new; the upgrade adds {_described(each.key, now)}"
-        yield Finding("RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {each.path}", "")
-    for path, at in {path: at for offer in offers.values() for path, at in offer.keys.items()}.items():
-        if not 0 < at - now < CERTIFICATE_EXPIRY_WARNING_S and path not in {each.path for each in renewals}:
-            text = f"the repository's signing key {_expiry(at, now)}: {path}"
+            text = f"is new; the upgrade adds {_described(renewal.key, now)}"
+        yield Finding("RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {renewal.path}", "")
+    expiries: dict[str, float] = {}
+    for offer in offers.values():
+        expiries.update(offer.keys)
+    for path, expires_at in expiries.items():
+        expires_soon = 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S
+        if not expires_soon and path not in {renewal.path for renewal in renewals}:
+            text = f"the repository's signing key {_expiry(expires_at, now)}: {path}"
             yield Finding("RepositoryKey", Severity.NOTE, node, text, "")
 
 
-def _expiry(at: float, now: float) -> str:
-    if at == math.inf:
+def _expiry(expires_at: float, now: float) -> str:
+    if expires_at == math.inf:
         return "never expires"
-    return f"{'expires' if at > now else 'expired'} on {day(at)}"
+    return f"{'expires' if expires_at > now else 'expired'} on {day(expires_at)}"
 
 
 def _described(key: PgpKey, now: float) -> str:

@@ -1,3 +1,4 @@
+# Print the keys in a file, in base64.
 # $1 a keyring, or a source file with keys
 . ./cluster/facts/frame.sh
 . ./maintenance/packages/apt/keys.sh

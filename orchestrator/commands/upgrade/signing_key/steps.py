@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-from functools import reduce
 
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.openpgp import PgpKey, can_read_keys, is_armored, keyring, parse_keys
@@ -51,7 +50,8 @@ class RenewSigningKey(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         if not can_read_keys():
             raise Refused("signing keys cannot be read: pysequoia is not installed", remedy="resume with Python 3.14")
-        parts, key = sections(reader.ask(step.node, READ_KEYS, step.params.path)), step.params.parsed
+        parts = sections(reader.ask(step.node, READ_KEYS, step.params.path))
+        key = step.params.parsed
         content = base64.b64decode(parts.text("key"))
         keys = parse_keys(content)
         return self.Facts(
@@ -60,19 +60,24 @@ class RenewSigningKey(Converge):
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        path, fingerprint = step.params.path, step.params.parsed.fingerprint
+        path = step.params.path
+        fingerprint = step.params.parsed.fingerprint
         if not facts.readable:
             return Blocked(f"{step.node}: {path} is missing or is not a keyring", "restore it, or start a new upgrade")
         return Done(f"{path} has the key") if facts.renewed else Needed(f"{fingerprint} for {path}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        path, key = step.params.path, step.params.parsed
+        path = step.params.path
+        key = step.params.parsed
         content = base64.b64decode(sections(writer.ask(step.node, READ_KEYS, path)).text("key"))
         keys = parse_keys(content)
         others = [each for each in keys if each.fingerprint != key.fingerprint]
-        key = reduce(PgpKey.merged, (each for each in keys if each not in others), key)
+        for existing in keys:
+            if existing.fingerprint == key.fingerprint:
+                key = key.merged(existing)
         # Source: apt-secure(8): the name of a file with ASCII armor ends with `.asc`.
         renewed = keyring([*others, key], armored=is_armored(content) or path.endswith(".asc"))
         run.guard()
-        argv, remedy = invocation(WRITE_KEYS, path=path), f"make {path} writable on {step.node}, then resume the run"
+        argv = invocation(WRITE_KEYS, path=path)
+        remedy = f"make {path} writable on {step.node}, then resume the run"
         run_command(writer, step.node, argv, timeout_s=60.0, stdin=renewed, remedy=remedy, repeatable=False)

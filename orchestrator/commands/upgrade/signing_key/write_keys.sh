@@ -10,6 +10,7 @@ new=${real%/*}/.${real##*/}.new
 cp -p -- "$real" "$new" || exit
 case $1 in
   *.sources)
+    # Collect each embedded key block. Replace it if it is one of the Kubernetes repository's, and keep all others.
     OLD=$(keys_in "$1") NEW=$(sed -e 's/^$/./' -e '2,$s/^/ /') awk '
       match($0, /-----BEGIN PGP PUBLIC KEY/) { front = substr($0, 1, RSTART - 1); block = $0; next }
       block == "" { print; next }

@@ -19,9 +19,10 @@ from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.text import names
 
 #: Source: Kubernetes 1.32 is the first with version emulation, and with phases in `kubeadm upgrade apply`.
-FIRST = (1, 32)
+FIRST_WITH_EMULATION = (1, 32)
 #: Findings about drains. A trial drains no node.
-_OF_DRAINS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
+_DRAIN_FINDINGS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
+#: An item of `--runtime-config` that enables alpha APIs, such as `resource.k8s.io/v1alpha3=true` or `api/all`.
 _ALPHA_API = re.compile(r"([^,]*alpha\d*(?:/\w+)?|api/all)(?:=true)?(?:,|$)")
 
 
@@ -47,7 +48,11 @@ def find_trial(configuration: str, control_planes: Iterable[HostFacts]) -> Trial
 
 def unemulated(host: HostFacts, emulated: Version) -> list[str]:
     """Return the components on a control plane node that run a newer version without emulation."""
-    newer = (m for m in host.manifests.values() if m.name in CONTROL_PLANE and _newer(m.version, emulated))
+    newer = (
+        manifest
+        for manifest in host.manifests.values()
+        if manifest.name in CONTROL_PLANE and _newer(manifest.version, emulated)
+    )
     return [manifest.name for manifest in newer if not running_trial([manifest])]
 
 
@@ -58,12 +63,13 @@ def _newer(version: Version | None, emulated: Version) -> bool:
 def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[HostFacts], to: str) -> str:
     """Return the `--to` of a command that starts or finishes a trial. Raise if the cluster does not allow that."""
     servers = sorted(host.server for host in control_planes if host.server)
+    newest_server = servers[-1]
     old = trial.emulated if trial else servers[0]
     new = Version(old.major, old.minor + 1, 0)
     if phase is TrialPhase.FINISH and trial is None:
-        apply = suggest.orchestrator("upgrade apply --to", minor(servers[-1]))
+        apply = suggest.orchestrator("upgrade apply --to", minor(newest_server))
         raise Refused("there is no trial to finish", remedy=f"to complete a partial upgrade: {apply}")
-    if phase is TrialPhase.FINISH and not _newer(servers[-1], old):
+    if phase is TrialPhase.FINISH and not _newer(newest_server, old):
         raise Refused(
             f"the trial stopped before any control plane node reached {minor(new)}",
             remedy=f"to continue the trial: {suggest.orchestrator('upgrade apply --trial')}\n"
@@ -75,14 +81,16 @@ def target(phase: TrialPhase, trial: Trial | None, control_planes: Sequence[Host
             f'invalid --to "{to}": a trial can only go from {minor(old)} to {minor(new)}',
             remedy=f"use --to {minor(new)}",
         )
-    if new.line < FIRST:
+    if new.line < FIRST_WITH_EMULATION:
         raise Refused(f"Kubernetes {minor(new)} cannot emulate {minor(old)}", remedy="upgrade without --trial")
-    if phase is TrialPhase.BEGIN and (previous := [host.node for host in control_planes if unemulated(host, old)]):
+    if phase is TrialPhase.BEGIN and (upgraded := [host.node for host in control_planes if unemulated(host, old)]):
         raise Refused(
-            f"too late for a trial: {minor(new)} already runs on {names(previous)} without emulation",
+            f"too late for a trial: {minor(new)} already runs on {names(upgraded)} without emulation",
             remedy=suggest.orchestrator("upgrade finish" if trial else f"upgrade apply --to {minor(new)}"),
         )
-    return to or (str(servers[-1]) if _newer(servers[-1], old) else minor(new))
+    if to:
+        return to
+    return str(newest_server) if _newer(newest_server, old) else minor(new)
 
 
 def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
@@ -93,21 +101,23 @@ def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], confi
             remedy=f"upgrade them first: {suggest.orchestrator('upgrade apply --to', path[0].to)}",
         )
 
-    def arrived(to: Version) -> bool:
+    def is_reached(to: Version) -> bool:
         running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
         return running == {to} and with_version(configuration, str(to)) == configuration
 
-    return tuple(hop for hop in path if not arrived(hop.to))
+    return tuple(hop for hop in path if not is_reached(hop.to))
 
 
 # ---- preflight ------------------------------------------------------------------------------------------------------
 
 
-def findings(phase: TrialPhase, situation: Situation, found: Iterable[Finding]) -> Iterator[Finding]:
+def findings(phase: TrialPhase, situation: Situation, upgrade_findings: Iterable[Finding]) -> Iterator[Finding]:
     """Adapt the findings of the whole upgrade. They apply from the start, so that the trial can be finished."""
-    yield from (finding for finding in found if phase is not TrialPhase.BEGIN or finding.check not in _OF_DRAINS)
-    if phase is TrialPhase.BEGIN:
-        yield from _alpha_apis(situation.control_plane_hosts)
+    if phase is not TrialPhase.BEGIN:
+        yield from upgrade_findings
+        return
+    yield from (finding for finding in upgrade_findings if finding.check not in _DRAIN_FINDINGS)
+    yield from _alpha_apis(situation.control_plane_hosts)
 
 
 def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
@@ -123,28 +133,34 @@ def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
 # ---- rollback -------------------------------------------------------------------------------------------------------
 
 
-def rollback_target(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Version) -> ReturningControlPlane:
-    """Choose the manifest backups from before the trial. `kept` is ordered newest first."""
+def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated: Version) -> ReturningControlPlane:
+    """Choose the manifest backups from before the trial. `backups` is ordered newest first."""
     if unemulated(host, emulated):
         raise Refused(
             f"the trial has already ended on {host.node}, so etcd may contain data in new formats",
             remedy=suggest.orchestrator("upgrade finish"),
         )
-    now = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
-    stay = {name: version for name, version in now.items() if version and version.line == emulated.line}
-    copies = _copies(kept, emulated, [name for name in CONTROL_PLANE if name not in stay])
-    versions = {*stay.values(), *copies.values()}
+    current = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
+    still_old = {name: version for name, version in current.items() if version and version.line == emulated.line}
+    copies = _copies(backups, emulated, [name for name in CONTROL_PLANE if name not in still_old])
+    versions = {*still_old.values(), *copies.values()}
     # Without a backup, the current manifest gets the older image. The trial has left the kubelet at that version.
-    uncopied = tuple(name for name in CONTROL_PLANE if name not in stay and f"{name}.yaml" not in map(basename, copies))
+    uncopied = tuple(
+        name for name in CONTROL_PLANE if name not in still_old and f"{name}.yaml" not in map(basename, copies)
+    )
     if not versions and host.kubelet and host.kubelet.line == emulated.line:
         versions = {host.kubelet}
-    if len(versions) != 1 or not all(now[name] for name in uncopied):
+    if len(versions) != 1 or not all(current[name] for name in uncopied):
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
         )
     version = replace(versions.pop(), vendor="")
-    images = (f"{m.image.rpartition(':')[0]}:{version}" for m in host.manifests.values() if m.name in CONTROL_PLANE)
+    images = (
+        f"{manifest.image.rpartition(':')[0]}:{version}"
+        for manifest in host.manifests.values()
+        if manifest.name in CONTROL_PLANE
+    )
     # The kubelet deletes images that no pod uses when the disk fills up. Source: Kubernetes, "Garbage Collection".
     lacks_images = bool(copies or uncopied) and not set(images) <= host.images
     return ReturningControlPlane(
@@ -152,12 +168,13 @@ def rollback_target(host: HostFacts, kept: Sequence[KubeadmBackup], emulated: Ve
     )
 
 
-def _copies(kept: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]) -> Mapping[str, Version]:
+def _copies(backups: Sequence[KubeadmBackup], emulated: Version, components: Sequence[str]) -> Mapping[str, Version]:
     """Return the path of the latest copy of each component in that minor version, with its version."""
-    latest = {
-        name: (f"{run.directory}/{name}.yaml", run.versions[name])
-        for name in components
-        for run in reversed(kept)
-        if name in run.versions and run.versions[name].line == emulated.line
-    }
-    return dict(latest.values())
+    copies = {}
+    for name in components:
+        for backup in backups:
+            version = backup.versions.get(name)
+            if version and version.line == emulated.line:
+                copies[f"{backup.directory}/{name}.yaml"] = version
+                break
+    return copies

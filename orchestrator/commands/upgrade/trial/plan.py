@@ -23,7 +23,7 @@ from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: What kubeadm skips in a trial. etcd cannot be downgraded again; kubelets and kube-proxy must not be newer
 #: than the emulated version. Source: kubeadm 1.32 to 1.37, the phases of `upgrade apply` and `upgrade node`.
-_KEPT_BACK = {
+_SKIP_FLAGS = {
     "apply": ("--etcd-upgrade=false", "--skip-phases=upload-config/kubelet,kubelet-config,addon,post-upgrade"),
     "node": ("--etcd-upgrade=false", "--skip-phases=kubelet-config,addon,post-upgrade"),
 }
@@ -69,7 +69,7 @@ class TrialMethod(KubeadmMethod):
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Skip everything that could not be rolled back."""
         params = super().kubeadm_params(node, to)
-        options = (*params.options, *_KEPT_BACK[params.mode])
+        options = (*params.options, *_SKIP_FLAGS[params.mode])
         detour = self.options.detour and len(params.control_planes) > 1
         return msgspec.structs.replace(params, options=options, emulated=_previous_minor(to), detour=detour)
 

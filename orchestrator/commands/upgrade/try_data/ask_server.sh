@@ -30,11 +30,14 @@ write-out = "%{http_code}\\n"
 END
 }
 send() { next_to_server curl -q -K "$@"; }
+# A batch has one line for each object: `COLLECTION_PATH NAME KEY`. awk turns the lines into a configuration for curl.
+# The response for line N goes to `$objects/update.N` or `create.N`; its HTTP status to `update.codes` or `create.codes`.
 ask_updates() {
   awk -v url="$url" -v query="$query" -v at="$objects" '
     { print "url = " url $1 "/" $2 "?" query "\noutput = " at "/update." NR }' "$1" |
     send options -K - -X PATCH -H 'Content-Type: application/merge-patch+json' -d '{}' > update.codes
 }
+# Send each object that passed the update back as a new one.
 # Values that the server assigned to a Service or a Job would conflict, or be rejected, in a new one.
 ask_creations() {
   paste -d ' ' update.codes "$1" | awk -v at="$objects" '$2 ~ /v1\/namespaces\/[^\/]*\/(services|jobs)$/ {
@@ -51,10 +54,12 @@ ask_creations() {
   : > create.codes
   [ ! -s creations ] || send creations > create.codes
 }
+# Fails if a request got no response, which curl reports as status 000.
 ask_batch() {
   rm -f -- "$objects"/*
   ask_updates "$1" && ask_creations "$1" && ! grep -q '^000' update.codes create.codes
 }
+# `note_refusals ROLE BATCH` appends a section to `answers` for each object whose update or creation failed.
 note_refusals() {
   awk -v role="$1" -v at="$objects" '{
     verb = "update"; getline status < "update.codes"

@@ -19,6 +19,7 @@ from orchestrator.commands.upgrade.try_data import facts
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups import recovery_set
+from orchestrator.maintenance.packages.files.facts import ImageArchive
 from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE, StageFiles
 from orchestrator.maintenance.packages.steps import PrefetchPackages
 from orchestrator.shell import invocation, script
@@ -29,9 +30,14 @@ FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
 TRY_DATA = define("try data", script(__file__, "try_data.sh"), 1800.0)
 #: The flags that decide which objects a server reads and accepts. Others may contain secrets, and stay on the host.
 _TRIED_FLAGS = (
-    "--feature-gates=", "--runtime-config=", "--service-cluster-ip-range=", "--service-node-port-range=",
-    "--etcd-prefix=", "--allow-privileged=",
-)  # fmt: skip
+    "--feature-gates=",
+    "--runtime-config=",
+    "--service-cluster-ip-range=",
+    "--service-node-port-range=",
+    "--etcd-prefix=",
+    "--allow-privileged=",
+)
+_MAX_ERROR_LENGTH = 400
 _PULL_IMAGES = script(__file__, "pull_images.sh")
 
 
@@ -41,32 +47,36 @@ def with_tried_data(
     """Check the current data with each new version. With `fetch`, a control plane node may pull and keep images."""
     results: list[TriedData] = []
     # Finishing a trial keeps the version, but stops emulating the old one.
-    new = (hop.to for hop in upgrade.hops if hop.to > upgrade.current or upgrade.phase is TrialPhase.FINISH)
-    for version in map(str, new):
-        node, program = _place(upgrade.plan, version)
+    new_versions = (hop.to for hop in upgrade.hops if hop.to > upgrade.current or upgrade.phase is TrialPhase.FINISH)
+    for version in map(str, new_versions):
+        node, binary = _node_and_binary(upgrade.plan, version)
         if not node:  # only workers are upgraded
             continue
         say(f"Checking that {version} can read a copy of the data (on {node})")
         try:
-            if program:
-                tried = facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, "", "", "", stdin=program))
+            if binary:
+                # The empty arguments are only for a static pod: see `with_next_server.sh`.
+                answer = app.reader.ask(node, TRY_DATA, "", "", "", stdin=binary)
+                tried = facts.parse_try(version, node, answer)
             else:
                 tried = _try_image(app, upgrade, node, version, say, fetch=fetch)
         except HostError as err:
             tried = facts.not_tried(version, node, re.sub(r"`sh -c .*?…`", "a script", str(err)))
         results.append(facts.without_known(tried, results))
-    found = [finding for tried in results for finding in facts.findings(tried)]
-    return replace(upgrade.with_findings(found, accept), tried_data=tuple(results))
+    findings = [finding for tried in results for finding in facts.findings(tried)]
+    return replace(upgrade.with_findings(findings, accept), tried_data=tuple(results))
 
 
-def _place(plan: Plan, version: str) -> tuple[str, Path | None]:
+def _node_and_binary(plan: Plan, version: str) -> tuple[str, Path | None]:
     """Return the first control plane node to get a version (not the etcd leader), and for a service its binary."""
     for step in plan.steps_of(StageFiles.Params):
-        for program in step.params.programs:
-            if (program.name, program.version) == (API_SERVER, version):
-                return step.node, Path(program.path)
+        for binary in step.params.programs:
+            if (binary.name, binary.version) == (API_SERVER, version):
+                return step.node, Path(binary.path)
     pulling = (
-        s.node for s in plan.steps_of(PrefetchPackages.Params) if s.params.images and s.params.version == version
+        step.node
+        for step in plan.steps_of(PrefetchPackages.Params)
+        if step.params.images and step.params.version == version
     )
     return next(pulling, ""), None
 
@@ -75,7 +85,8 @@ def _try_image(
     app: Connection, upgrade: PreparedUpgrade, node: str, version: str, say: Callable[[str], None], *, fetch: bool
 ) -> TriedData:
     parts = sections(app.reader.ask(node, FIND_IMAGE, version))
-    image, manifest = parts.text("wanted"), parts.text("manifest")
+    image = parts.text("wanted")
+    manifest = parts.text("manifest")
     if not image:
         return facts.not_tried(version, node, f"kubeadm did not list the image: {parts.text('said')}")
     if image not in parts.text("there").split():
@@ -86,19 +97,31 @@ def _try_image(
         say(f"Pulling the {version} images on {node}")
         if why := _fetch(app, upgrade.plan, node, version, image):
             return facts.not_tried(version, node, f"could not pull the images: {why}")
-    keys_at, sockets = recovery_set.encryption_config_path(manifest), recovery_set.kms_socket_script(manifest)
+    encryption_config = recovery_set.encryption_config_path(manifest)
+    sockets = recovery_set.kms_socket_script(manifest)
     flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_TRIED_FLAGS)]
-    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, keys_at, sockets, *flags))
+    return facts.parse_try(version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, sockets, *flags))
 
 
 def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:
     """Get an image as the upgrade would: from an archive of `--files`, else the registry. Return why that failed."""
-    host, staged = app.host(node), (s.params for s in plan.steps_of(StageFiles.Params) if s.node == node)
-    if archive := next((each for params in staged for each in params.images if image in each.names), None):
+    host = app.host(node)
+    if archive := _archive_with(plan, node, image):
         argv = invocation(IMPORT_IMAGE, images=archive.images)
-        done = host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True)
+        result = host.run(argv, timeout_s=FETCH_S, stdin=Path(archive.path), repeatable=True)
     else:
-        done = host.run(invocation(_PULL_IMAGES, version=version), timeout_s=FETCH_S, repeatable=True)
+        result = host.run(invocation(_PULL_IMAGES, version=version), timeout_s=FETCH_S, repeatable=True)
+    if not result.rc:
+        return ""
     # Source: kubeadm ends each error with a line about stack traces.
-    lines = [line for line in done.stderr.decode(errors="replace").splitlines() if "stack trace" not in line]
-    return without_passwords(lines[-1] if lines else f"exit code {done.rc}")[:400] if done.rc else ""
+    lines = [line for line in result.stderr.decode(errors="replace").splitlines() if "stack trace" not in line]
+    return without_passwords(lines[-1] if lines else f"exit code {result.rc}")[:_MAX_ERROR_LENGTH]
+
+
+def _archive_with(plan: Plan, node: str, image: str) -> ImageArchive | None:
+    """Return the archive with this image that the plan sends to a node."""
+    for step in plan.steps_of(StageFiles.Params):
+        for archive in step.params.images:
+            if step.node == node and image in archive.names:
+                return archive
+    return None

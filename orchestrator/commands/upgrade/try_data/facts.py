@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import msgspec
 
@@ -16,8 +17,12 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
 from orchestrator.output.text import count
 
-UNREADABLE, REFUSED, NOT_CREATABLE = "DataUnreadable", "DataRefused", "DataNotCreatable"
-DAMAGED, NOT_TRIED, TRIED = "DataDamaged", "DataNotTried", "DataTried"
+UNREADABLE = "DataUnreadable"
+REFUSED = "DataRefused"
+NOT_CREATABLE = "DataNotCreatable"
+DAMAGED = "DataDamaged"
+NOT_TRIED = "DataNotTried"
+TRIED = "DataTried"
 HELP = suggest.orchestrator("help testing-first")
 #: Check -> its severity, and the templates of its text and its hint.
 _FINDINGS = {
@@ -43,20 +48,31 @@ _FINDINGS = {
     ),
     NOT_TRIED: (Severity.WARNING, "{objects} could not be checked with {version}", ""),
 }
-#: Lines of a finding's details, of which 40 are printed; and the length of a message.
-_MAX_LINES, _MAX_CHARACTERS = 39, 400
+#: Only 40 lines of a finding's details are printed, and the last one says how many more there are.
+_MAX_LINES = 39
+_MAX_CHARACTERS = 400  # of one message
 #: Errors caused by the copy, not by the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
-_OF_THE_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
+_CAUSED_BY_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
 #: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
 _STORED_VALUE = re.compile(r"(is missing) in \\?'.*", re.DOTALL)
 _NOISE = re.compile(r'^Internal error occurred: | in scheme "[^"]*"')
+#: Everything from the first quote or bracket to the last one, or to the end if it is not closed.
 _QUOTED = re.compile(r"""["'`{\[](.*["'`}\]]|.*)""", re.DOTALL)
+#: The header of a klog error line, such as `E0102 15:04:05.000000 1 run.go:72] `, or `Error: `.
+_ERROR_PREFIX = re.compile(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ")
 _FAILED = {
     "snapshot": "could not take an etcd snapshot",
     "restore": "could not restore the snapshot",
     "start": "the temporary etcd is not responding",
     "keys": "could not read the EncryptionConfiguration",
 }
+
+
+class Cause(NamedTuple):
+    """One reason why a server did not accept an object."""
+
+    field: str  # "" if the reason concerns the whole object
+    message: str
 
 
 class _StatusCause(msgspec.Struct):
@@ -74,12 +90,12 @@ class _FailureStatus(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Objection:
+class Rejection:
     """Why an API server did not accept an object."""
 
     request: str  # `update` or `create`; `unserved` if the server has no such kind
     status: int  # of HTTP
-    causes: tuple[tuple[str, str], ...]  # field and message; the field may be ""
+    causes: tuple[Cause, ...]
 
     @property
     def invalid(self) -> bool:
@@ -89,69 +105,89 @@ class Objection:
     @property
     def unreadable(self) -> bool:
         """Whether the server cannot decrypt or decode the object."""
-        return (self.request, self.status) == ("update", 500) and not _OF_THE_COPY.search(self.causes[0][1])
+        return (self.request, self.status) == ("update", 500) and not _CAUSED_BY_COPY.search(self.causes[0].message)
 
     @property
-    def decides(self) -> bool:
+    def is_conclusive(self) -> bool:
         """Whether the response is about the object, and not about the state of the server."""
         return self.invalid or self.unreadable or self.request == "unserved"
 
 
 def not_tried(version: str, node: str, why: str) -> TriedData:
     """Return the result of a data check that could not run."""
-    return TriedData(version, node, 0, why, [])
+    return TriedData(version, node, objects=0, failure=why, problems=[])
 
 
 def parse_try(version: str, node: str, answer: str) -> TriedData:
-    """Parse the answer of `try_data.sh`."""
+    """Parse the answer of `try_data.sh`, which calls the two API servers `new` and `present`."""
     parts = sections(answer)
     asked = {section.words[0] for section in parts.get("asked", ())}
     if "new" not in asked:
         return not_tried(version, node, _failure(parts))
     unready = {section.words[0] for section in parts.get("unready", ())}
-    new, present = (dict(map(_objection, parts.get(role, ()))) for role in ("new", "present"))
+    new = dict(map(_parse_rejection, parts.get("new", ())))
+    current = dict(map(_parse_rejection, parts.get("present", ())))
     objects, prefix = parts["objects"][0].words
     problems = []
-    for key, objection in new.items():
-        before = present.get(key)
-        check, causes = judge(objection, before, pod=key.startswith("pods/"))
-        if objection.request == "unserved" and "new" in unready and causes:
-            check, causes = NOT_TRIED, (("", "the server did not list all of its kinds"),)
+    for key, rejection in new.items():
+        before = current.get(key)
+        check, causes = _classify(rejection, before, pod=key.startswith("pods/"))
+        if rejection.request == "unserved" and "new" in unready and causes:
+            check = NOT_TRIED
+            causes = (Cause("", "the server did not list all of its kinds"),)
         elif "present" not in asked:
             # Without a comparison, the copy may be at fault; and most that cannot be created never could.
             check = NOT_TRIED
-            causes = tuple((field, f"{text}; could not compare with the current version") for field, text in causes)
-        named = parse_key(f"{ROOT}{key}".encode())
+            causes = tuple(
+                Cause(field, f"{text}; could not compare with the current version") for field, text in causes
+            )
+        identity = parse_key(f"{ROOT}{key}".encode())
         problems += [
-            ObjectProblem(check, named.kind, named.namespace, named.name, prefix + key, field, _shown(text, named.kind))
+            ObjectProblem(
+                check=check,
+                kind=identity.kind,
+                namespace=identity.namespace,
+                name=identity.name,
+                key=prefix + key,
+                field=field,
+                message=_safe_line(text, identity.kind),
+            )
             for field, text in causes
         ]
-    return TriedData(version, node, int(objects), "", problems)
+    return TriedData(version, node, objects=int(objects), failure="", problems=problems)
 
 
-def judge(new: Objection, present: Objection | None, *, pod: bool) -> tuple[str, tuple[tuple[str, str], ...]]:
-    """Return the check that an objection of the new server counts for, and the causes to report; often none."""
+def _classify(new: Rejection, current: Rejection | None, *, pod: bool) -> tuple[str, tuple[Cause, ...]]:
+    """Return the check that a rejection by the new server counts for, and the causes to report; often none."""
     if new.request == "unserved":
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
-        lost = present is None or present.request != "unserved"
-        return UNREADABLE, (("", "this version does not serve the kind"),) if lost else ()
-    if not new.decides or (present and not present.decides):
-        return NOT_TRIED, (present if present and new.decides else new).causes
+        if current and current.request == "unserved":
+            return UNREADABLE, ()
+        return UNREADABLE, (Cause("", "this version does not serve the kind"),)
+    if not new.is_conclusive:
+        return NOT_TRIED, new.causes
+    if current and not current.is_conclusive:
+        return NOT_TRIED, current.causes
     if new.request == "create":
         # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
         # compared, because versions phrase their messages differently.
-        known = {field for field, _ in present.causes} if present and present.request == "create" else set()
-        causes = tuple(cause for cause in new.causes if cause[0] not in known)
+        known = {field for field, _ in current.causes} if current and current.request == "create" else set()
+        causes = tuple(cause for cause in new.causes if cause.field not in known)
         # A drain evicts each Pod, and its controller has to create it again.
         return REFUSED if pod else NOT_CREATABLE, causes
-    if new.unreadable and present and present.request == "unserved":
-        return UNREADABLE, tuple((field, f"{text}; only etcdctl can access it") for field, text in new.causes)
-    if present and present.request == "update" and (present.unreadable or (present.invalid and new.invalid)):
+    return _classify_update(new, current)
+
+
+def _classify_update(new: Rejection, current: Rejection | None) -> tuple[str, tuple[Cause, ...]]:
+    """Like `_classify`, for an object that the new server cannot read or rejects as it is stored."""
+    if new.unreadable and current and current.request == "unserved":
+        return UNREADABLE, tuple(Cause(field, f"{text}; only etcdctl can access it") for field, text in new.causes)
+    if current and current.request == "update" and (current.unreadable or (current.invalid and new.invalid)):
         return DAMAGED, new.causes
     return REFUSED if new.invalid else UNREADABLE, new.causes
 
 
-def _objection(section: Section) -> tuple[str, Objection]:
+def _parse_rejection(section: Section) -> tuple[str, Rejection]:
     key, _, text = section.text.partition("\n")
     request, code = section.words
     try:
@@ -159,11 +195,13 @@ def _objection(section: Section) -> tuple[str, Objection]:
     except msgspec.DecodeError:  # none, or cut off
         status = _FailureStatus()
     listed = status.details.causes if status.details else []
-    causes = tuple(dict.fromkeys((cause.field, cause.message) for cause in listed if cause.field))
-    return key, Objection(request, int(code), causes or (("", status.message or f"the server returned HTTP {code}"),))
+    causes = tuple(dict.fromkeys(Cause(cause.field, cause.message) for cause in listed if cause.field))
+    return key, Rejection(
+        request, int(code), causes or (Cause("", status.message or f"the server returned HTTP {code}"),)
+    )
 
 
-def _shown(message: str, kind: str = "") -> str:
+def _safe_line(message: str, kind: str = "") -> str:
     """Return a server's message as one short line, without stored values."""
     message = _NOISE.sub("", _STORED_VALUE.sub(r"\1", message))
     if kind == "Secret":
@@ -180,8 +218,8 @@ def _failure(parts: Sections) -> str:
     for section in parts.get("failed", ()):
         last = section.text.strip().rpartition("\n")[2]
         return f"{_FAILED[section.words[0]]}: {last}" if section.words[0] in _FAILED else last
-    said = re.sub(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ", "", parts.text("ended"))
-    return f"the API server stopped: {_shown(said)}" if said else "the API server did not respond"
+    message = _ERROR_PREFIX.sub("", parts.text("ended"))
+    return f"the API server stopped: {_safe_line(message)}" if message else "the API server did not respond"
 
 
 def without_known(tried: TriedData, earlier: Sequence[TriedData]) -> TriedData:
@@ -203,15 +241,15 @@ def findings(tried: TriedData) -> Iterator[Finding]:
     for check, (severity, text, remedy) in _FINDINGS.items():
         if problems := [problem for problem in tried.problems if problem.check == check]:
             objects = count(len({problem.key for problem in problems}), "object")
-            said = text.format(version=tried.version, objects=objects)
-            yield Finding(check, severity, CLUSTER, said, remedy.format(help=HELP), _detail(problems))
+            message = text.format(version=tried.version, objects=objects)
+            yield Finding(check, severity, CLUSTER, message, remedy.format(help=HELP), _detail(problems))
 
 
 def _detail(problems: Sequence[ObjectProblem]) -> str:
-    lines = [
-        ": ".join(filter(None, (f"{p.kind} {f'{p.namespace}/{p.name}'.lstrip('/')}", p.field, p.message)))
-        for p in problems[:_MAX_LINES]
-    ]
+    lines = []
+    for problem in problems[:_MAX_LINES]:
+        name = f"{problem.namespace}/{problem.name}".lstrip("/")
+        lines.append(": ".join(filter(None, (f"{problem.kind} {name}", problem.field, problem.message))))
     if more := len(problems) - len(lines):
         lines.append(f"and {more} more: {suggest.orchestrator('upgrade plan --try-data -o json').keeping_options()}")
     return "\n".join(lines)

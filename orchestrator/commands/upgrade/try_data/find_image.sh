@@ -4,7 +4,7 @@
 . ./maintenance/packages/images.sh
 set -u
 make_temp_dir
-heading wanted; wanted kubeadm "$1" 2> "$dir/said" | grep /kube-apiserver | body
-heading said; tail -n 1 "$dir/said" | body
+heading wanted; wanted kubeadm "$1" 2> "$dir/errors" | grep /kube-apiserver | body
+heading said; tail -n 1 "$dir/errors" | body
 ask there ctr --namespace k8s.io images ls -q
 ask manifest cat /etc/kubernetes/manifests/kube-apiserver.yaml

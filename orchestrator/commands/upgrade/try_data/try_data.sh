@@ -14,16 +14,16 @@ at_exit 'kill_server "$server"'
 # This directory is in memory, so that Secrets that are encrypted at rest stay off the disk. The caller deletes it.
 objects=$(mktemp -d /dev/shm/orchestrator-try.XXXXXX) || exit
 configure_curl
-present=$program
+current_binary=$program
 cp flags present.flags; cp flags new.flags
 [ $# = 0 ] || printf '%s\n' "$@" > new.flags
-answers() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
+responds_at() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
 alive() { kill -0 "$server" 2> /dev/null; }
-# `within SECONDS PATH…` waits until the server answers at all paths.
-within() {
+# `wait_for_paths SECONDS PATH…` waits until the server answers at all paths.
+wait_for_paths() {
   end=$(($(date +%s) + $1)); shift
   for path; do
-    until answers "$path"; do
+    until responds_at "$path"; do
       alive && [ "$(date +%s)" -lt "$end" ] || return
       sleep 0.2
     done
@@ -38,45 +38,47 @@ restart() {
   cp "$role.flags" flags
   program=$dir/next-server
   set -- --enable-priority-and-fairness=false
-  [ "$role" = new ] || program=$present
+  [ "$role" = new ] || program=$current_binary
   for name in etcd-prefix service-node-port-range emulated-version; do
     value=$(setting "$name")
     [ -z "$value" ] || [ "$role $name" = "new emulated-version" ] || set -- "$@" "--$name=$value"
   done
   set -- "$@" $(grep -E '^--allow-privileged(=|$)' flags)
+  # The admission plugins that `start_server` disables: all that the help lists as defaults, except PodSecurity.
   off=$("$program" --help 2>&1 | sed -n 's/.*--enable-admission-plugins .*default enabled ones (\([^)]*\)).*/\1/p' |
     tr -d ' ' | sed 's/,PodSecurity,/,/')
   [ -n "$off" ] || { echo "error: its help does not list its admission plugins" > server.log; return 1; }
   start_server "$@"
-  within 120 version || return
-  if grep -q -s '^[^#]*unix://' encryption.yaml && ! { within 15 readyz/kms-providers || answers readyz/kms-provider-0; }
+  wait_for_paths 120 version || return
+  if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
   then echo "error: it does not reach the KMS plugin that has the keys" >> server.log; return 1; fi
-  within 30 readyz/poststarthook/crd-informer-synced readyz/poststarthook/apiservice-discovery-controller \
+  wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/poststarthook/apiservice-discovery-controller \
     readyz/autoregister-completion || heading unready "$role"
 }
-# The last error of the server.
-ended() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
+# Report the last error in the server's log, and exit.
+exit_with_server_error() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
 
 prefix=$(echo "/$(setting etcd-prefix | grep . || echo registry)/" | tr -s /)
 # Without the API servers' internal keys, which no client sees.
 list_keys() {
-  ask_copy get --prefix --keys-only "$prefix" > listed 2> said || impossible start "$(tail -n 1 said)"
+  ask_copy get --prefix --keys-only "$prefix" > listed 2> errors || impossible start "$(tail -n 1 errors)"
   awk -v prefix="$prefix" 'index($0, prefix) == 1 { print substr($0, length(prefix) + 1) }' listed |
     grep -v -E '^(masterleases|peerserverleases|ranges)/' > keys
 }
+# Write the keys of the rejected objects to `refused`, if they still exist.
 # Events expire in the copy, too, and a server removes the defaults of its predecessor.
 refused_keys() { list_keys; sed -n '/^@@/{n;s/^ //p;}' answers | grep -x -F -f - keys > refused; : > answers; }
 
 list_keys
 heading objects "$(wc -l < keys)" "$prefix"
-restart new && ask_all new keys || ended new
+restart new && ask_all new keys || exit_with_server_error new
 refused_keys
 # Only what fails twice counts: a server that has just started may not list all of its kinds yet.
-[ ! -s refused ] || ask_all new refused || ended new
+[ ! -s refused ] || ask_all new refused || exit_with_server_error new
 cat answers; heading asked new
 if [ -s answers ]; then
   refused_keys
-  restart present && ask_all present refused || ended present
+  restart present && ask_all present refused || exit_with_server_error present
   cat answers
 fi
 heading asked present

@@ -31,8 +31,8 @@ echo 1000 2> /dev/null > /proc/self/oom_score_adj
 chrt --idle --pid 0 $$ 2> /dev/null
 mkdir -p "$dir" && cd "$dir" || exit
 
-size=$(etcdctl endpoint status 2> said | sed -n 's/.*"dbSize":\([0-9]*\).*/\1/p')
-[ -n "$size" ] || impossible snapshot "$(tail -n 1 said)"
+size=$(etcdctl endpoint status 2> errors | sed -n 's/.*"dbSize":\([0-9]*\).*/\1/p')
+[ -n "$size" ] || impossible snapshot "$(tail -n 1 errors)"
 mib=$((size / 1048576))
 free=$(awk '$1 == "MemAvailable:" { print int($2 / 1024) }' /proc/meminfo) needed=$((3 * mib + 600))
 [ "$free" -ge "$needed" ] || impossible room "only $free MiB of memory is available, but $needed MiB is needed"
@@ -41,18 +41,21 @@ needed=$((2 * mib + 600))
 limits=$(document_fields "$kubelet_config" '{..nodefs\.available} {..imagefs\.available}' 2> /dev/null |
   grep -o -E '[0-9.]+[%GM]' | tr '\n' ' ')
 [ -n "$(programs kubelet)" ] || limits=0
-said=$(df -P -m . | awk -v needed="$needed" -v limits="${limits:-10% 15%}" 'NR == 2 {
-  if ($4 < 2 * needed) kept = needed
+# Refuse if the copy would take more than half of the free space, or would cross one of the kubelet's eviction limits.
+# In df's output, $2 is the size and $4 the free space in MiB, and $6 the mount point.
+disk_problem=$(df -P -m . | awk -v needed="$needed" -v limits="${limits:-10% 15%}" 'NR == 2 {
+  if ($4 < 2 * needed) reserve = needed
   for (i = split(limits, each, " "); i; i--) {
     limit = each[i] * (each[i] ~ /%/ ? $2 / 100 : each[i] ~ /G/ ? 1024 : 1)
-    if ($4 >= limit && $4 - needed < limit) kept = limit
+    if ($4 >= limit && $4 - needed < limit) reserve = limit
   }
-  if (kept) printf "%s has %d MiB free; the copy needs %d MiB, and %d MiB must stay free", $6, $4, needed, kept
+  if (reserve) printf "%s has %d MiB free; the copy needs %d MiB, and %d MiB must stay free", $6, $4, needed, reserve
 }')
-[ -z "$said" ] || impossible room "$said"
+[ -z "$disk_problem" ] || impossible room "$disk_problem"
 
 # Throttled like a backup, except for a small database, where throttling would only slow down the start of etcdctl.
 share=10%; [ "$mib" -ge 8 ] || share=
-save_snapshot "$dir/snapshot.db" 900s "$size" "$share" 2> said || impossible snapshot "$(tail -n 1 said)"
+save_snapshot "$dir/snapshot.db" 900s "$size" "$share" 2> errors || impossible snapshot "$(tail -n 1 errors)"
+# 536870912 is 512 MiB, and 1073741824 is 1 GiB.
 export_copy "$dir" "" yes "$((4 * size + 536870912))" "$((2 * size + 1073741824))"
 $(tied) "$@"

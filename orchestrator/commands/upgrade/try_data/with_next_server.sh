@@ -12,7 +12,7 @@ at_exit unmount_images
 if [ -n "$image" ]; then
   mount_image "$image"
   [ -n "$mount" ] || impossible image "ctr cannot mount $image"
-  cp "$mount/usr/local/bin/kube-apiserver" next-server 2> said || impossible image "$(cat said)"
+  cp "$mount/usr/local/bin/kube-apiserver" next-server 2> errors || impossible image "$(cat errors)"
   unmount_images
 else
   cat > next-server && chmod 700 next-server || exit

@@ -47,7 +47,16 @@ def test_files_come_first_and_nodes_that_wait_get_the_images_of_addons():
 
 def test_a_rollback_without_packages_changes_no_repository():
     request = RollbackRequest(
-        "r", "ann", ("cp",), FLAGS, None, "", snapshot=False, etcd="", settings=False, packages=False
+        "r",
+        "ann",
+        ("cp",),
+        FLAGS,
+        None,
+        "",
+        takes_snapshot=False,
+        etcd="",
+        updates_kubeadm_config=False,
+        packages=False,
     )
 
     assert "packages.repository" not in actions(rollback("cp", parse("1.36.3"), None, request), "cp")

@@ -145,7 +145,7 @@ def test_tables_are_well_formed_and_have_no_duplicates():
     ],
 )
 def test_unreadable_kinds_cover_the_whole_upgrade_path(now, target, kinds):
-    found = removed_apis.unreadable(parse(now), parse(target))
+    found = removed_apis.unreadable_kinds(parse(now), parse(target))
 
     assert [f"{each.name.partition('.')[0]} {each.since}" for each in found] == kinds
 
@@ -166,10 +166,12 @@ other{resource="x"} 1
 
 
 def test_removed_apis_cover_only_the_upgrade_path():
-    assert "networking.k8s.io/v1beta1/servicecidrs" in removed_apis.until(parse("1.36.3"), parse("1.37.2"))
-    assert "scheduling.k8s.io/v1alpha1" not in removed_apis.until(parse("1.36.3"), parse("1.37.2"))
-    assert "scheduling.k8s.io/v1alpha1" in removed_apis.until(parse("1.35.0"), parse("1.37.2"))
-    assert removed_apis.until(parse("1.37.0"), parse("1.37.2")) == ()
+    assert "networking.k8s.io/v1beta1/servicecidrs" in removed_apis.apis_removed_between(
+        parse("1.36.3"), parse("1.37.2")
+    )
+    assert "scheduling.k8s.io/v1alpha1" not in removed_apis.apis_removed_between(parse("1.36.3"), parse("1.37.2"))
+    assert "scheduling.k8s.io/v1alpha1" in removed_apis.apis_removed_between(parse("1.35.0"), parse("1.37.2"))
+    assert removed_apis.apis_removed_between(parse("1.37.0"), parse("1.37.2")) == ()
 
 
 def test_requested_deprecated_apis_are_parsed():

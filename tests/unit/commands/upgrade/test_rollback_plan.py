@@ -30,9 +30,9 @@ def plan(kept=KEPT, **changes):
         "flags": FLAGS,
         "drain_timeout_s": 60.0,
         "data": "",
-        "snapshot": True,
+        "takes_snapshot": True,
         "etcd": "v3.6.8",
-        "settings": True,
+        "updates_kubeadm_config": True,
     }
     return rollback("cp-1", OLD, kept, RollbackRequest(**{**wish, **changes}))
 
@@ -54,10 +54,10 @@ def test_the_kubelet_goes_first_then_static_pods_then_kubeadm():
 
 def test_a_snapshot_comes_before_everything_where_etcd_answers():
     assert actions(plan())[0] == "etcd.snapshot"
-    assert "etcd.snapshot" not in actions(plan(snapshot=False))
+    assert "etcd.snapshot" not in actions(plan(takes_snapshot=False))
 
 
-@pytest.mark.parametrize(("changes", "missing"), [({"settings": False}, "kubeadm.settings")])
+@pytest.mark.parametrize(("changes", "missing"), [({"updates_kubeadm_config": False}, "kubeadm.settings")])
 def test_what_is_not_asked_for_is_left_out(changes, missing):
     assert missing in actions(plan())
     assert missing not in actions(plan(**changes))

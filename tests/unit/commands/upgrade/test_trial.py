@@ -169,11 +169,11 @@ def test_a_rollback_needs_a_repository_only_at_its_end_or_for_missing_images():
         ReturningControlPlane("a", V136, ("/tmp/1/kube-apiserver.yaml",), lacks_images=True),
         ReturningControlPlane("b", V136, (), packages=False),
     )
-    request = TrialRollback("back", ("a", "b"), returning, member="b", ends=True)
+    request = TrialRollback("back", ("a", "b"), returning, snapshot_node="b", ends_trial=True)
 
     assert outline(rollback(request)) == [
         "a packages.prefetch", "b etcd.snapshot", "a kubeadm.rollback", "a cluster.gate:back", "a kubeadm.settings",
         "a packages.repository", "a packages.downgrade", "a trial.options", "a host.tidy", "b packages.downgrade",
         "b trial.options", "b host.tidy",
     ]  # fmt: skip
-    assert "a kubeadm.settings" not in outline(rollback(replace(request, ends=False)))
+    assert "a kubeadm.settings" not in outline(rollback(replace(request, ends_trial=False)))

@@ -150,8 +150,8 @@ def test_the_next_minor_of_etcd_waits_until_the_storage_has_followed():
     etcd = members("a", version="3.6.5")
     behind = replace(etcd, statuses=(msgspec.structs.replace(etcd.statuses[0], storage_version="3.5.0"),))
 
-    assert facts.why_not_to(etcd, parse("3.7.3")) == ""
-    assert "v3.5.0" in facts.why_not_to(behind, parse("3.7.3"))
+    assert facts.etcd_skew_problem(etcd, parse("3.7.3")) == ""
+    assert "v3.5.0" in facts.etcd_skew_problem(behind, parse("3.7.3"))
 
 
 def test_the_leader_is_known_by_the_name_of_its_member():
@@ -164,7 +164,7 @@ def test_binaries_and_flag_checks_are_parsed():
     )
     checked = section("flag", "gone", "/etc/a b", text="unknown flag") + section("other", text="no")
 
-    program = facts.parse_programs(section("program", "/bin/etcd", text=text))["/bin/etcd"]
+    program = facts.parse_binaries(section("program", "/bin/etcd", text=text))["/bin/etcd"]
 
     assert (program.kept, program.free_bytes, program.units) == ((parse("3.5.21"), ETCD), 2048, ("etcd.service",))
     assert facts.parse_flag_check(checked) == (

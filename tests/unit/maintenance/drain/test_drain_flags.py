@@ -18,7 +18,8 @@ PLANNERS = {
     "remove": lambda flags: remove("remove-1", [RemoveTarget("n1")], RemoveRequest("ann", flags, 60.0)),
     "rollback": lambda flags: rollback(
         "n1", parse("1.36.3"), None,
-        RollbackRequest("back-1", "ann", ("n1",), flags, 60.0, data="", snapshot=False, etcd="", settings=False),
+        RollbackRequest("back-1", "ann", ("n1",), flags, 60.0,
+                        data="", takes_snapshot=False, etcd="", updates_kubeadm_config=False),
     ),
 }  # fmt: skip
 
