@@ -18,17 +18,17 @@ if TYPE_CHECKING:
     from lab.upgrades.access import Access
 
 SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
-_PLACE = "/root/restore"
+_DIR = "/root/restore"
 _PAUSE_S = 1.0
 _WAIT_S = 300
 _PKI = "/etc/kubernetes/pki/etcd"
 _ETCDCTL = (
-    f"{_PLACE}/etcdctl --endpoints=https://127.0.0.1:2379 --cacert={_PKI}/ca.crt --cert={_PKI}/server.crt"
+    f"{_DIR}/etcdctl --endpoints=https://127.0.0.1:2379 --cacert={_PKI}/ca.crt --cert={_PKI}/server.crt"
     f" --key={_PKI}/server.key --command-timeout=10s"
 )
 #: Images of etcd 3.5 have no etcdutl, and their etcdctl accepts the same arguments.
-_RESTORE_TOOL = f"$(ls {_PLACE}/etcdutl 2> /dev/null || echo {_PLACE}/etcdctl)"
-_SNAPSHOT = f"{_PLACE}/snapshot.db"
+_RESTORE_TOOL = f"$(ls {_DIR}/etcdutl 2> /dev/null || echo {_DIR}/etcdctl)"
+_SNAPSHOT = f"{_DIR}/snapshot.db"
 
 
 class Textbook:
@@ -40,29 +40,29 @@ class Textbook:
 
     def __init__(self, access: Access) -> None:
         self._access = access
-        self._planes = access.control_planes()
+        self._nodes = access.control_planes()
 
     def save(self) -> None:
         """Copy a snapshot and the etcd binaries to every control plane node. This causes no downtime."""
-        first = self._planes[0].name
-        for node in self._planes:
+        first = self._nodes[0].name
+        for node in self._nodes:
             self._on(
                 node.name,
-                f"mkdir -p {_PLACE}/stopped; cp /proc/$(pidof etcd)/root/usr/local/bin/etcd* {_PLACE}/",
+                f"mkdir -p {_DIR}/stopped; cp /proc/$(pidof etcd)/root/usr/local/bin/etcd* {_DIR}/",
             )
         self._on(first, f"{_ETCDCTL} snapshot save {_SNAPSHOT} > /dev/null 2>&1")
         text = self._on(first, f"base64 -w0 {_SNAPSHOT}")
-        for node in self._planes[1:]:
+        for node in self._nodes[1:]:
             self._on(node.name, f"base64 -d > {_SNAPSHOT} <<'END'\n{text}\nEND")
 
     def restore(self) -> None:
-        """Take the cluster back to it, one command after another, on one control plane after another."""
+        """Restore the snapshot. Each command runs on one control plane node after another."""
         self._stop(*SERVERS)
         self._stop("etcd")
-        cluster = ",".join(f"{node.name}={_peer(node)}" for node in self._planes)
+        cluster = ",".join(f"{node.name}={_peer(node)}" for node in self._nodes)
         token = secrets.token_hex(8)
-        with progress.step("the data of every member restored and put in place"):
-            for node in self._planes:
+        with progress.step("restoring each member's data"):
+            for node in self._nodes:
                 self._on(
                     node.name,
                     f"{_RESTORE_TOOL} snapshot restore {_SNAPSHOT} --data-dir /var/lib/etcd-restored"
@@ -70,34 +70,35 @@ class Textbook:
                     f" --initial-cluster-token {token} --bump-revision 1000000000 --mark-compacted > /dev/null 2>&1;"
                     " mv /var/lib/etcd /var/lib/etcd-old; mv /var/lib/etcd-restored /var/lib/etcd",
                 )
-        self._start("etcd")
-        self._until("all members to be healthy", f"{_ETCDCTL} endpoint health --cluster > /dev/null 2>&1 && echo yes")
-        self._start(SERVERS[0])
-        self._until("every API server to be ready", _READY)
-        self._start(*SERVERS[1:])
-        self._until("controllers and schedulers to run", f"pidof {SERVERS[1]} && pidof {SERVERS[2]}")
+        with progress.step("starting etcd"):
+            self._start("etcd")
+            self._until("healthy members", f"{_ETCDCTL} endpoint health --cluster > /dev/null 2>&1 && echo yes")
+        with progress.step(f"starting {SERVERS[0]}"):
+            self._start(SERVERS[0])
+            self._until("every API server to be ready", _READY)
+        with progress.step(f"starting {', '.join(SERVERS[1:])}"):
+            self._start(*SERVERS[1:])
+            self._until("controllers and schedulers to run", f"pidof {SERVERS[1]} > /dev/null && pidof {SERVERS[2]}")
 
     def _stop(self, *names: str) -> None:
         with progress.step(f"stopping {', '.join(names)}"):
-            for node in self._planes:
-                self._on(
-                    node.name, "; ".join(f"mv /etc/kubernetes/manifests/{n}.yaml {_PLACE}/stopped/" for n in names)
-                )
+            for node in self._nodes:
+                self._on(node.name, "; ".join(f"mv /etc/kubernetes/manifests/{n}.yaml {_DIR}/stopped/" for n in names))
             for name in names:
                 self._until(f"no {name} to run", f"pidof {name} > /dev/null || echo gone")
 
     def _start(self, *names: str) -> None:
-        for node in self._planes:
-            self._on(node.name, "; ".join(f"mv {_PLACE}/stopped/{n}.yaml /etc/kubernetes/manifests/" for n in names))
+        for node in self._nodes:
+            self._on(node.name, "; ".join(f"mv {_DIR}/stopped/{n}.yaml /etc/kubernetes/manifests/" for n in names))
 
     def _until(self, what: str, script: str) -> None:
-        """Every control plane says something to that question."""
-        for node in self._planes:
+        """Wait until the script prints something on every control plane node."""
+        for node in self._nodes:
             remedy = f"python -m lab ssh {node.name}"
-            asked = partial(self._says, node.name, script)
-            wait_for(f"{what} on {node.name}", asked, timeout_s=_WAIT_S, pause_s=_PAUSE_S, remedy=remedy)
+            is_done = partial(self._has_output, node.name, script)
+            wait_for(f"{what} on {node.name}", is_done, timeout_s=_WAIT_S, pause_s=_PAUSE_S, remedy=remedy)
 
-    def _says(self, node: str, script: str) -> bool:
+    def _has_output(self, node: str, script: str) -> bool:
         return bool(self._on(node, f"{{ {script}; }} || true").strip())
 
     def _on(self, node: str, script: str) -> str:

@@ -7,16 +7,19 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import deque
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lab import host, progress
 from lab.bench.report import PAGE, put, table
+from lab.bench.restore_observer import EDITED, INTERVAL_S, first_stop, observed_services
 from lab.bench.restore_textbook import Textbook
-from lab.bench.upgrades import OURS, TEXTBOOK, TOOLS, environ, new_cluster
+from lab.bench.upgrades import OURS, TEXTBOOK, TOOLS, environ, heard, new_cluster
 from lab.errors import LabError
-from lab.processes import TIED_TO_US, wait_for
+from lab.processes import TIED_TO_US
 from lab.state import Shape
 from lab.upgrades.askers import ApiClient
 
@@ -31,10 +34,8 @@ if TYPE_CHECKING:
 
 NAME = "bench-restore"
 SHAPES = ("1+2", "3+1")
-#: The target API downtime, as a fraction of the manual procedure's.
+#: The target time from the first stop until Services work, as a fraction of the manual procedure's.
 TARGET = 0.5
-_BACK_S = 120
-_SOME = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,8 @@ class Restored:
         tool: One of TOOLS.
         shape: Control planes + workers.
         took_s: The total time, from the first command to the end of the last. It excludes taking the snapshot.
+        services_s: From the stop of the first API server until both Services work on every node.
+        proxy_s: The same for the Service that only needs kube-proxy.
         away_s: The longest time in which the API did not answer, asked every 0.2 s.
         failed: Requests that were not answered.
     """
@@ -52,6 +55,8 @@ class Restored:
     tool: str
     shape: str
     took_s: float
+    services_s: float
+    proxy_s: float
     away_s: float
     failed: int
 
@@ -82,24 +87,43 @@ def _bench(args: argparse.Namespace) -> int:
 
 
 def measure(tool: str, shape: Shape, *, name: str) -> Restored:
-    """Take a new cluster back to a snapshot, with a client that asks its API; the cluster goes afterwards."""
-    with new_cluster(name, shape) as access, tempfile.TemporaryDirectory(prefix="bench-") as home:
+    """Create a cluster, take a snapshot, break two Services, and time the restore. Delete the cluster afterwards."""
+    with new_cluster(name, shape) as access, ExitStack() as stack:
+        home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-")))
+        services = stack.enter_context(observed_services(access))
         access.kubectl("create", "configmap", "before")
-        run = _textbook(access) if tool == TEXTBOOK else _ours(access, Path(home))
+        restore = _textbook(access) if tool == TEXTBOOK else _ours(access, home)
         access.kubectl("create", "configmap", "after")
-        with ApiClient(access) as client:
-            wait_for("answers", lambda: client.so_far().asked > _SOME, timeout_s=_BACK_S, remedy="see the API server")
-            began = time.monotonic()
-            with progress.step(f"{tool} restores {shape} nodes"):
-                run()
-            took_s, ended = time.monotonic() - began, time.time()
-            wait_for(
-                "answers", lambda: client.so_far().after(ended).asked > _SOME, timeout_s=_BACK_S, remedy="see the API"
-            )
-            answers = client.stop()
-        _insist(access)
-        progress.say(f"API: {answers}")
-        return Restored(tool, str(shape), took_s, answers.longest_outage_s, len(answers.failures))
+        endpoint = stack.enter_context(ApiClient(access))
+        api_servers = [
+            stack.enter_context(ApiClient(access, access.server_of(node), every_s=INTERVAL_S))
+            for node in access.control_planes()
+        ]
+        services.break_services()
+
+        began_at = time.time()
+        with progress.step(f"{tool} restores {shape} nodes"):
+            restore()
+        took_s = time.time() - began_at
+
+        stopped_at = first_stop(client.so_far() for client in api_servers)
+        if stopped_at < began_at - INTERVAL_S:
+            raise LabError("an API server was unreachable before the restore", remedy="see the API server's log")
+        delays = services.wait_until_working(since=stopped_at)
+        answers = endpoint.stop()
+        _require_restored(access)
+        progress.say(f"first stop: {stopped_at - began_at:.1f} s after the start; API: {answers}")
+        for (service, node), delay_s in sorted(delays.items()):
+            progress.say(f"{node}: Service {service} works {delay_s:.1f} s after the first stop")
+        return Restored(
+            tool=tool,
+            shape=str(shape),
+            took_s=took_s,
+            services_s=max(delays.values()),
+            proxy_s=max(delay_s for (service, _), delay_s in delays.items() if service == EDITED),
+            away_s=answers.longest_outage_s,
+            failed=len(answers.failures),
+        )
 
 
 def _textbook(access: Access) -> _Run:
@@ -110,22 +134,28 @@ def _textbook(access: Access) -> _Run:
 
 def _ours(access: Access, home: Path) -> _Run:
     env = environ(access, home)
-    words = ["--kubeconfig", str(access.cluster.kubeconfig), "--context", access.cluster.context, "--ssh"]
+    flags = ["--kubeconfig", str(access.cluster.kubeconfig), "--context", access.cluster.context, "--ssh"]
 
-    def command(*what: str) -> None:
-        argv = [str(Path(sys.executable).parent / OURS), "etcd", *what, *words]
-        done = subprocess.run([*TIED_TO_US, *argv], env=env, capture_output=True, text=True, check=False)
-        if done.returncode:
-            raise LabError(
-                f"`{' '.join(argv)}` exited with code {done.returncode}:\n{done.stderr[-2000:]}", remedy="see above"
-            )
+    def command(*args: str) -> None:
+        argv = [str(Path(sys.executable).parent / OURS), "etcd", *args, *flags, "--log-format", "json"]
+        last_lines: deque[str] = deque(maxlen=15)
+        with subprocess.Popen(
+            [*TIED_TO_US, *argv], env=env, text=True,
+            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
+        ) as process:  # fmt: skip
+            for line in process.stderr or ():
+                heard(line)  # prints each step's time
+                last_lines.append(line)
+        if process.returncode:
+            output = "".join(last_lines)
+            raise LabError(f"`{' '.join(argv)}` exited with code {process.returncode}:\n{output}", remedy="see above")
 
     command("backup")
     return lambda: command("restore", "last", "--yes")
 
 
-def _insist(access: Access) -> None:
-    """Refuse the figures of a restore that is not one."""
+def _require_restored(access: Access) -> None:
+    """Raise LabError unless the cluster has the snapshot's objects, and no later ones."""
     names = {each["metadata"]["name"] for each in access.read("configmaps")["items"]}
     if "before" not in names or "after" in names:
         raise LabError(f"it was not restored: {sorted(names)}", remedy="see the tool's output")
@@ -139,12 +169,14 @@ def text(runs: Sequence[Restored]) -> str:
         theirs, ours = pair.get(TEXTBOOK), pair.get(OURS)
         if not (theirs and ours):
             continue
-        ratio = ours.away_s / theirs.away_s
-        verdict = f"<= {TARGET:g}: {'reached' if ratio <= TARGET else '**missed**'}"
-        rows.append(
-            [shape, "API downtime, s", f"{theirs.away_s:.1f}", f"{ours.away_s:.1f}", f"**{ratio:.2f}**", verdict]
-        )
-        whole = f"**{ours.took_s / theirs.took_s:.2f}**"
-        rows.append([shape, "whole time, s", f"{theirs.took_s:.1f}", f"{ours.took_s:.1f}", whole, ""])
+        is_reached = ours.services_s <= TARGET * theirs.services_s
+        verdict = f"<= {TARGET:g}: {'reached' if is_reached else '**missed**'}"
+        for what, theirs_s, ours_s, goal in (
+            ("first stop until Services work, s", theirs.services_s, ours.services_s, verdict),
+            ("the same, if the pods kept running, s", theirs.proxy_s, ours.proxy_s, ""),
+            ("API downtime, s", theirs.away_s, ours.away_s, ""),
+            ("whole time, s", theirs.took_s, ours.took_s, ""),
+        ):
+            rows.append([shape, what, f"{theirs_s:.1f}", f"{ours_s:.1f}", f"**{ours_s / theirs_s:.2f}**", goal])
         rows.append([shape, "requests that failed", str(theirs.failed), str(ours.failed), "", ""])
     return table(("nodes", "what", "textbook", "orchestrator", "ratio", "to reach"), rows)

@@ -203,15 +203,17 @@ def test_connections_are_compared_with_ansible_s_by_their_medians():
     assert lines[-1].endswith("measured 0.50: reached.")
 
 
-def restored(tool, away_s, **changed):
-    return restores.Restored(**{"tool": tool, "shape": "3+1", "took_s": 90.0, "away_s": away_s, "failed": 7, **changed})
+def restored(tool, services_s, took_s=90.0):
+    return restores.Restored(tool, "3+1", took_s=took_s, services_s=services_s, proxy_s=20.0, away_s=9.0, failed=7)
 
 
 @pytest.mark.parametrize(("ours_s", "verdict"), [(35.0, "<= 0.5: reached"), (36.0, "<= 0.5: **missed**")])
-def test_a_restore_is_judged_by_its_api_downtime_compared_with_the_manual_procedure(ours_s, verdict):
+def test_a_restore_is_judged_by_the_time_until_services_work(ours_s, verdict):
     reported = restores.text([restored("textbook", 70.0), restored("orchestrator", ours_s, took_s=45.0)])
 
-    assert f"| 3+1 | API downtime, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in reported
+    assert (
+        f"| 3+1 | first stop until Services work, s | 70.0 | {ours_s} | **{ours_s / 70:.2f}** | {verdict} |" in reported
+    )
     assert "| 3+1 | whole time, s | 90.0 | 45.0 | **0.50** |  |" in reported
 
 
