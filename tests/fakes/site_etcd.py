@@ -11,7 +11,12 @@ from dataclasses import dataclass, replace
 from orchestrator.cluster.facts.etcd_config import ETCD_CONFIGS
 from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.restore import steps
-from orchestrator.maintenance.components.static_pod_steps import RESTORE, StartStaticPods, StopStaticPods
+from orchestrator.maintenance.components.static_pod_steps import (
+    RELEASE_LEASES,
+    RESTORE,
+    StartStaticPods,
+    StopStaticPods,
+)
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes import scripts
@@ -68,6 +73,7 @@ class EtcdOnHost(HostPart):
         return {
             StopStaticPods.shell: self.stop,
             StartStaticPods.shell: self.start,
+            RELEASE_LEASES: self.release_leases,
             steps.CollectManifests.shell: self.collect_manifests,
             _RESTORE_DATA: self.restore_data,
             steps.SwapData.shell: self.swap,
@@ -214,6 +220,9 @@ class EtcdOnHost(HostPart):
             if name in self.aside:
                 machine.manifests[name] = self.aside.pop(name)
             machine.start_component(name)
+
+    def release_leases(self, names, **_):
+        self._require_stopped(*names)
 
     def _read_manifest(self, text):
         if "--initial-cluster-state=existing" in text:

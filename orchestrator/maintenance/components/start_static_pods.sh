@@ -20,20 +20,24 @@ backs_off() {
   journalctl --quiet --unit=kubelet --since=-30s --output=cat 2> /dev/null |
     grep -q "back-off .* restarting failed container=$1 "
 }
-n=0 again=
+# There are four polls a second.
+polls=0 max_polls=720 restarted_kubelet=no
 for name in "$@"; do
   until alive "$name"; do
-    n=$((n + 1))
+    polls=$((polls + 1))
     if static_among "$name"; then
-      if [ "$n" -ge 360 ]; then
-        said=$(last_log_line "$name")
-        echo "$name did not start: ${said:-see journalctl -u kubelet}" >&2; exit 6
+      if [ "$polls" -ge "$max_polls" ]; then
+        log_line=$(last_log_line "$name")
+        echo "$name did not start: ${log_line:-see journalctl -u kubelet}" >&2; exit 6
       fi
-      if [ -z "$again" ] && [ "$((n % 20))" = 0 ] && backs_off "$name"; then again=no; systemctl restart kubelet; fi
-    elif [ "$n" -ge 360 ] || [ "$(property "$(unit_of "$name")" ActiveState)" = failed ]; then
+      if [ "$restarted_kubelet" = no ] && [ "$((polls % 40))" = 0 ] && backs_off "$name"; then
+        restarted_kubelet=yes
+        systemctl restart kubelet
+      fi
+    elif [ "$polls" -ge "$max_polls" ] || [ "$(property "$(unit_of "$name")" ActiveState)" = failed ]; then
       echo "$name did not start: see journalctl -u $(unit_of "$name")" >&2; exit 6
     fi
-    sleep 0.5
+    sleep 0.25
   done
 done
 rmdir -- "$aside" 2> /dev/null || true

@@ -25,6 +25,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import FactUnreadable
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.shell import invocation, script
 
 #: Reads the control plane's static pods and etcd's data during a restore. Its arguments are the name of the restore's
@@ -32,6 +33,7 @@ from orchestrator.shell import invocation, script
 RESTORE = define("restore", script(__file__, "static_pod_facts.sh"), 30.0)
 #: These stop before etcd does, and start after it. Source: Kubernetes, "Restoring an etcd cluster".
 SERVERS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+RELEASE_LEASES = script(__file__, "release_leases.sh")
 
 Arguments = Mapping[str, str | Sequence[str]]
 
@@ -188,6 +190,9 @@ class StopStaticPods(HostStep):
     label = "stop"
     label_has_mark = True
     shell = script(__file__, "stop_static_pods.sh")
+    #: A restore discards what requests in flight write, and no member is left to take over from etcd's leader. This
+    #: is enough for the kubelet to notice the missing manifest, and for etcd to commit, which it does every 100 ms.
+    kill_after_s = 1
 
     class Params(HostParams, frozen=True):
         """Names of static pods."""
@@ -204,7 +209,8 @@ class StopStaticPods(HostStep):
         return Needed(f"stop {', '.join(left)}") if left else Done(f"stopped: {', '.join(step.params.names)}")
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
-        return {"who": "kubelet" if step.params.by_kubelet else "hand", "names": step.params.names}
+        by_kubelet = "yes" if step.params.by_kubelet else "no"
+        return {"by_kubelet": by_kubelet, "kill_after_s": str(self.kill_after_s), "names": step.params.names}
 
 
 class StartStaticPods(HostStep):
@@ -214,6 +220,7 @@ class StartStaticPods(HostStep):
     label = "start"
     label_has_mark = True
     shell = script(__file__, "start_static_pods.sh")
+    releases_leases = True
 
     class Params(HostParams, frozen=True):
         """Names of static pods."""
@@ -237,6 +244,13 @@ class StartStaticPods(HostStep):
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
         return {"names": _with_manifest(step, facts)}
+
+    def apply(self, writer: ClusterWriter, step: Step[Any], facts: StaticPodFacts, run: StepContext) -> None:
+        stopped_leaders = [name for name in step.params.names if name in LEADERS and name in facts.aside]
+        if stopped_leaders and self.releases_leases:
+            run.guard()
+            self.run_script(writer, step, RELEASE_LEASES, names=stopped_leaders)
+        super().apply(writer, step, facts, run)
 
 
 def _with_manifest(step: Step[StartStaticPods.Params], facts: StaticPodFacts) -> list[str]:

@@ -1,17 +1,17 @@
-# Stop the components in `names`. `who` stops the processes of static pods: `kubelet`, or `hand`.
-# etcd's data is about to be replaced, so the components get only a short grace period.
+# Stop the components in `names`, and kill those that have not exited after `kill_after_s`.
+# `by_kubelet` is `yes` if the kubelet stops static pods, and `no` if this script has to.
 # If etcd is a static pod here, the kubelet is started again when etcd has stopped, too, which is the next step.
-# Parameters: plan data target units who names...
+# Parameters: plan data target units by_kubelet kill_after_s names...
 . ./maintenance/components/etcd_data.sh
 . ./maintenance/components/stop.sh
 set -eu; umask 077
-plan=$1 units=$4 who=$5
-shift 5
+plan=$1 units=$4 by_kubelet=$5 kill_after_s=$6
+shift 6
 aside=$(aside_path "$plan")
 if static_among "$@"; then
   # shellcheck disable=SC2174  # the parent directory exists
   mkdir -p -m 700 "$aside"
-  [ "$who" = kubelet ] || stop_kubelet
+  [ "$by_kubelet" = yes ] || stop_kubelet
 fi
 stopping_pods='' stopping_units=''
 for name in "$@"; do
@@ -23,7 +23,7 @@ for name in "$@"; do
     hold "$name"
   fi
 done
-[ "$who" = kubelet ] || terminate pod "$stopping_pods"
-await_stop pod "$stopping_pods" "$short_grace_s"
-await_stop unit "$stopping_units" "$short_grace_s"
+[ "$by_kubelet" = yes ] || terminate pod "$stopping_pods"
+await_stop pod "$stopping_pods" "$kill_after_s"
+await_stop unit "$stopping_units" "$kill_after_s"
 case " $* " in *" etcd "*) ;; *) [ ! -f "$pods/etcd.yaml" ] || trap - EXIT ;; esac

@@ -92,6 +92,7 @@ class StopMember(MemberHostStep, static_pods.StopStaticPods):
     name = "member.stop"
     label = "stop components"
     undo_hint = static_pods.HostStep.undo_hint
+    kill_after_s = 4  # the cluster keeps its data, so requests in flight should finish
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]
@@ -276,6 +277,7 @@ class RemoveJoinFiles(MemberHostStep):
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
     name = "member.start"
     label = "start components"
+    releases_leases = False  # the other control plane nodes have taken them over
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]  # static pods

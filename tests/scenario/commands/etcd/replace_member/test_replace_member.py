@@ -241,7 +241,7 @@ def test_script_killed_at_any_call_can_be_repeated(world, plan, at, mounted):
         site.shell.heal()
         assert host.run(argv, timeout_s=30.0).rc == 0
 
-    repeat_if_killed(actions.StopMember, "hand", "etcd")
+    repeat_if_killed(actions.StopMember, "no", "4", "etcd")
     repeat_if_killed(actions.SetDataAside)
     assert not site.at("/var/lib/etcd/member").exists()
     before = site.at("/var/lib/etcd/.before-replace-1" if mounted else "/var/lib/etcd.before-replace-1")
