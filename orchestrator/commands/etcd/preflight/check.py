@@ -1,34 +1,32 @@
-"""Check the hosts, and refuse a run whose later steps cannot work."""
+"""Read from the hosts whether a run's later steps can work."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.preflight import facts
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.maintenance.findings import Finding
 
-#: The value of --accept that skips these checks.
-ACCEPT = "failed-preflight"
+ACCEPT = facts.ACCEPT
 
 
-def require_prerequisites(
+def find_obstacles(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], *, restarted: Collection[str], members: int, now: float
-) -> None:
-    """Raise Refused with all obstacles. An API server or etcd that is down is not an obstacle.
+) -> list[Finding]:
+    """Return why the run would fail after stopping etcd. An API server or etcd that is down is not an obstacle.
 
     The run checks the API servers of all `hosts`, and restarts components on those that are `restarted`. `members` is
     the size of the etcd cluster afterwards. `now` is in seconds since the epoch.
     """
 
-    def find_obstacles(node: str) -> list[facts.PreflightFailure]:
+    def of_host(node: str) -> list[Finding]:
         answer = reader.ask(node, facts.PREREQUISITES, *facts.BINARIES)
-        obstacles: list[facts.PreflightFailure] = []
+        obstacles: list[Finding] = []
         if node in restarted:
             obstacles += facts.host_obstacles(hosts[node], answer, members=members, now=now)
         if hosts[node].servers:
@@ -36,11 +34,5 @@ def require_prerequisites(
             obstacles += facts.api_check_obstacles(node, answer, error, now=now)
         return obstacles
 
-    if found := [obstacle for of_node in run_all(list(hosts), find_obstacles).values() for obstacle in of_node]:
-        lines = [f"  {obstacle.name}: {obstacle.text}" for obstacle in found]
-        remedies = dict.fromkeys(obstacle.remedy for obstacle in found)
-        raise Refused(
-            "\n".join(("the run would fail after stopping etcd; nothing was changed", *lines)),
-            remedy="\n".join((*remedies, "to continue anyway, run:")),
-            with_flags=[accept_flag(ACCEPT)],
-        )
+    by_host = run_all(list(hosts), of_host)
+    return [obstacle for obstacles in by_host.values() for obstacle in obstacles]

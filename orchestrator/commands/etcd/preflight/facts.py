@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 from orchestrator import suggest
+from orchestrator.accepting import shown_name
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.expiry import of_certificate
 from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.shell import script
 from orchestrator.text import shorten
+
+#: The value of --accept that skips these checks.
+ACCEPT = "failed-preflight"
 
 #: The kubelet, the container runtime, and the certificates for the API server's health check. Arguments: `BINARIES`.
 PREREQUISITES = define("etcd-prerequisites", script(__file__, "describe_prerequisites.sh"), 60.0)
@@ -31,44 +35,40 @@ _CLIENT_ERROR = re.compile(
 _ERROR_CHARACTERS = 200
 
 
-@dataclass(frozen=True, slots=True)
-class PreflightFailure:
-    """Why a later step would fail."""
-
-    name: str  # such as `MissingBinary`
-    text: str
-    remedy: str
+def _obstacle(node: str, reason: str, text: str, remedy: str) -> Finding:
+    """Return why a later step would fail. One name accepts all reasons, such as `MissingBinary`."""
+    return Finding(shown_name(ACCEPT), Severity.ERROR, node, f"{reason}: {text}", remedy)
 
 
-def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[PreflightFailure]:
+def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[Finding]:
     """Yield what prevents a run from restarting this host's components. `members` is etcd's size afterwards."""
     node, parts = host.node, sections(answer)
     if missing := [name for name in _FOR_DATA if name in _missing(parts)]:
-        yield PreflightFailure(
-            "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
+        yield _obstacle(
+            node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
         )
     has_static_pods = host.manifest is not None or (host.servers and "kube-apiserver" not in host.units)
     if has_static_pods:
         yield from _static_pod_obstacles(node, parts)
     if host.certificate_expires is not None and host.certificate_expires <= now and host.how:
-        yield PreflightFailure("ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
+        yield _obstacle(node, "ExpiredCertificate", f"etcd's certificate on {node} has expired", host.renewal)
     # A single member is reached on loopback.
     if host.certificate_mismatch and members > 1:
-        yield PreflightFailure("CertificateAddress", host.certificate_mismatch, host.renewal)
+        yield _obstacle(node, "CertificateAddress", host.certificate_mismatch, host.renewal)
 
 
-def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[PreflightFailure]:
+def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[Finding]:
     # Source: systemctl(1): a service is in `auto-restart` between a crash and its next start. A stopped one is fine.
     for state in ("LoadState=masked", "LoadState=not-found", "SubState=auto-restart"):
         if state in parts.text("kubelet").split():
             text = f"the kubelet on {node} would not start static pods ({state})"
-            yield PreflightFailure("KubeletDown", text, f"on {node}: systemctl status kubelet; journalctl -u kubelet")
+            yield _obstacle(node, "KubeletDown", text, f"on {node}: systemctl status kubelet; journalctl -u kubelet")
     if not parts.text("runtimes"):
         text = f"no container runtime is running on {node}"
-        yield PreflightFailure("RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
+        yield _obstacle(node, "RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
 
 
-def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> Iterator[PreflightFailure]:
+def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> Iterator[Finding]:
     """Yield why the health check of this host's API server can never pass. `error` is its result now, or ""."""
     if not error:
         return
@@ -76,21 +76,23 @@ def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> It
     expired = [section.words[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
     cannot_check = f"the API server of {node} cannot be checked"
     if set(_API_CLIENTS) <= _missing(parts):
-        yield PreflightFailure(
-            "MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl"
+        yield _obstacle(
+            node, "MissingBinary", f"{cannot_check}: there is no kubectl or curl", f"on {node}, install curl"
         )
     elif "no-kubeconfig" in parts:
         path = parts["no-kubeconfig"][0].words[0]
         remedy = f"copy an admin kubeconfig to {path} on {node}; the recovery set contains one"
-        yield PreflightFailure("NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
+        yield _obstacle(node, "NoKubeconfig", f"{cannot_check}: {path} is missing", remedy)
     elif expired:
-        yield PreflightFailure(
+        yield _obstacle(
+            node,
             "ExpiredCertificate",
             f"certificates on {node} have expired: {', '.join(expired)}",
             str(suggest.orchestrator("certificates renew")),
         )
     elif _CLIENT_ERROR.search(error):
-        yield PreflightFailure(
+        yield _obstacle(
+            node,
             "ApiCheck",
             f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}",
             str(suggest.orchestrator("certificates")),

@@ -18,8 +18,9 @@ from orchestrator.commands.etcd.rebuild import plan as planner
 from orchestrator.commands.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.commands.etcd.rebuild.facts import REBUILD, machine_problems, parse_machine
 from orchestrator.commands.etcd.rebuild.steps import BringFiles, RestoreMemberData, is_plain
-from orchestrator.commands.etcd.restore.command import PreparedPlan, cleared_after_error
+from orchestrator.commands.etcd.restore.command import PreparedPlan
 from orchestrator.commands.etcd.restore.plan import RAISED, initial_cluster
+from orchestrator.commands.etcd.restore.staging import cleared_after_error
 from orchestrator.commands.etcd.restore.summary import rebuild_summary
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all

@@ -37,7 +37,8 @@ from orchestrator.commands.etcd.replace_member.output import result_text
 from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore import output as report
 from orchestrator.commands.etcd.restore import plan as planner
-from orchestrator.commands.etcd.restore import verify
+from orchestrator.commands.etcd.restore import staging, verify
+from orchestrator.commands.etcd.restore.options import NEW_PATH, RestoreOptions
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.operations import App, RunOutcome
@@ -122,7 +123,7 @@ def restore(
             "--data-dir",
             metavar="PATH",
             rich_help_panel=_ADVANCED,
-            show_default=restores.NEW_PATH,
+            show_default=NEW_PATH,
             help="The directory for --data-dir-mode new-path.",
         ),
     ] = "",
@@ -167,11 +168,11 @@ def restore(
         rebuild = rebuilds.prepare(app, library, snapshot, onto, recovery_set, say, accept=accept or ())
         _rebuild(app, rebuild, common.output)
         return
-    options = restores.RestoreOptions(
+    options = RestoreOptions(
         name=snapshot,
         dead=tuple(skip_nodes or ()),
         accept=tuple(accept or ()),
-        target=(data_dir or restores.NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
+        target=(data_dir or NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
     )
     prepared = restores.prepare(app, library, options, say, drill=common.dry_run is DryRunChoice.NONE)
     _announce(app, prepared)
@@ -179,7 +180,7 @@ def restore(
         app,
         prepared.plan,
         summary=prepared.summary_for(app.cluster_label),
-        clear=partial(restores.clear, prepared.name),
+        clear=partial(staging.clear, prepared.name),
         failed=partial(undo_failed_restore, app),
     )
     more, text = _report(app, outcome, took_s=outcome.took_s) if outcome.run else ({}, "")
@@ -227,7 +228,7 @@ def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
         for line in rebuilds.describe_progress(app, prepared.plan):
             err.add_note(line)
 
-    clear = partial(restores.clear, prepared.name)
+    clear = partial(staging.clear, prepared.name)
     outcome = perform.run_plan_or_clean_up(
         app, prepared.plan, summary=prepared.summary_for(app.cluster_label), clear=clear, failed=add_progress
     )

@@ -42,6 +42,7 @@ from orchestrator.maintenance.etcd.members import (
 )
 from orchestrator.maintenance.etcd.quorum import ask_members
 from orchestrator.maintenance.etcd.status import hashes, read_hosts
+from orchestrator.maintenance.findings import refuse_unaccepted
 from orchestrator.text import size
 
 HEALTHY, NO_SPARE = "healthy-member", "no-spare"
@@ -145,7 +146,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     if preflight.ACCEPT not in accept:
         checked = {name: hosts[name] for name in (node, *servers)}
         members = len(state.hosts) + 1
-        preflight.require_prerequisites(reader, checked, restarted=[node], members=members, now=app.clock.wall())
+        obstacles = preflight.find_obstacles(reader, checked, restarted=[node], members=members, now=app.clock.wall())
+        refuse_unaccepted(obstacles, (), "the replacement")
     plan = planner.replace(
         node,
         member,

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator import suggest
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
-from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER
+from orchestrator.commands.etcd.restore.origin import other_cluster
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
 from orchestrator.kube.model import Node
@@ -26,6 +25,7 @@ from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.members import serves
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.transport.locate import destination_of, network_address
 
@@ -197,8 +197,8 @@ def _refuse_unknown_members(
             )
 
 
-def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]) -> None:
-    """Refuse hosts that do not belong to the kubeconfig's cluster. Without the API, they come from the snapshot."""
+def foreign_host_findings(app: Connection, hosts: Mapping[str, EtcdHost]) -> Iterator[Finding]:
+    """Check that the hosts belong to the kubeconfig's cluster. Without the API, they come from the snapshot."""
     if not app.session.ca_sha256:
         return
     # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
@@ -207,8 +207,5 @@ def refuse_hosts_of_other_cluster(app: Connection, hosts: Mapping[str, EtcdHost]
     for name, host in hosts.items():
         is_saved = name in places and (name, places[name][0]) in saved
         if host.ca_sha256 not in ("", app.session.ca_sha256) and not is_saved:
-            raise Refused(
-                f"{name} would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}",
-                remedy="check --context and the snapshot. If this is the right host, run:",
-                with_flags=[accept_flag(OTHER_CLUSTER)],
-            )
+            text = f"the host would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}"
+            yield other_cluster(name, text, "check --context and the snapshot")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from orchestrator import suggest
-from orchestrator.accepting import accept_flag
-from orchestrator.errors import Refused
+from orchestrator.accepting import shown_name
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.snapshot_format.contents import config_map
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 
@@ -22,36 +22,43 @@ _OLD_CA = (
 )
 
 
-def refuse_other_cluster(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, dead: Collection[str]) -> None:
-    """Refuse a snapshot of another cluster or another CA, by its members and its record."""
-    # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
-    # etcd's cluster ID does not help, because each restore creates a new one.
+def other_cluster(where: str, text: str, remedy: str, detail: str = "") -> Finding:
+    """Return a finding that `--accept OtherCluster` overrides."""
+    return Finding(shown_name(OTHER_CLUSTER), Severity.ERROR, where, text, remedy, detail=detail)
+
+
+def origin_findings(
+    hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, dead: Collection[str]
+) -> Iterator[Finding]:
+    """Check the snapshot's members and its record for signs of another cluster or another CA."""
     snapshot, record = verified.snapshot, verified.record
-    remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}\nto restore it anyway, run:"
-    override = [accept_flag(OTHER_CLUSTER)]
+    different = "the snapshot belongs to a different cluster"
+    remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}"
     for name, host in hosts.items():
         if record and host.ca_sha256 and record.ca_sha256 and host.ca_sha256 != record.ca_sha256:
-            cas = f"its CA is {record.ca_sha256[:16]}…, but the CA on {name} is {host.ca_sha256[:16]}…"
-            if not _shares_an_address(snapshot, hosts):
-                raise Refused(f"the snapshot belongs to a different cluster: {cas}", remedy=remedy, with_flags=override)
-            raise Refused(
-                f"the snapshot is from before a CA replacement, or from another cluster at the same addresses:\n"
-                f"  {cas}\n  {_OLD_CA}",
-                remedy=f"use a snapshot from after the replacement: {suggest.orchestrator('etcd list')}\n"
-                f"or restore it as follows, and then run `{suggest.orchestrator('certificates replace-ca')}`:",
-                with_flags=override,
-            )
+            both_cas = f"its CA is {record.ca_sha256[:16]}…, but the host's CA is {host.ca_sha256[:16]}…"
+            if _shares_an_address(snapshot, hosts):
+                yield _replaced_ca(name, both_cas)
+            else:
+                yield other_cluster(name, different, remedy, both_cas)
+    # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
+    # etcd's cluster ID does not help, because each restore creates a new one.
     members = [host for host in hosts.values() if host.how]
     names = {host.name for host in members} | set(dead)
     shares_a_name = any(member.name in names for member in snapshot.members)
     if snapshot.members and not shares_a_name and not _shares_an_address(snapshot, hosts):
         theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
         ours = ", ".join(f"{host.name} ({', '.join(host.peer_urls)})" for host in members)
-        raise Refused(
-            f"the snapshot belongs to a different cluster\n  its members: {theirs}\n  this cluster: {ours}",
-            remedy=remedy,
-            with_flags=override,
-        )
+        yield other_cluster(CLUSTER, different, remedy, f"its members: {theirs}\nthis cluster: {ours}")
+
+
+def _replaced_ca(node: str, detail: str) -> Finding:
+    text = f"the snapshot is from before a CA replacement, or from another cluster at the same addresses: {_OLD_CA}"
+    remedy = (
+        f"use a snapshot from after the replacement: {suggest.orchestrator('etcd list')}\n"
+        f"or restore it anyway, and then run `{suggest.orchestrator('certificates replace-ca')}`"
+    )
+    return other_cluster(node, text, remedy, detail)
 
 
 def _shares_an_address(snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> bool:

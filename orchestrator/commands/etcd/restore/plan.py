@@ -46,7 +46,7 @@ def restore(
     comparison: steps.CompareStates.Params,
     *,
     revision: int,
-    source: str = "",
+    source: str | None = None,
     hosts: tuple[RecordedHost, ...] = (),
     moved: Mapping[str, Sequence[MovedManifest]] | None = None,
     version: KeepKubeadmVersion.Params | None = None,
@@ -54,7 +54,7 @@ def restore(
     """Build the plan of a restore. All control plane nodes finish a step before the next one begins.
 
     `revision` is what the members must reach afterwards. `source` is a node with a healthy member, whose state is saved
-    first; "" if there is none. `hosts` go into that snapshot's record. `moved` lists, by node, the manifests that were
+    first, if there is one. `hosts` go into that snapshot's record. `moved` lists, by node, the manifests that were
     moved away by hand. `version` is what the control plane runs, if the snapshot has a different version.
     """
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a

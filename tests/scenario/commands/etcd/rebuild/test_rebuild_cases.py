@@ -23,7 +23,7 @@ from orchestrator.commands.etcd.rebuild.steps import (
     UndoRebuild,
     WaitForNodes,
 )
-from orchestrator.commands.etcd.restore.command import clear
+from orchestrator.commands.etcd.restore.staging import clear
 from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid

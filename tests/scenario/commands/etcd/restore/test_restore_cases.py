@@ -10,8 +10,9 @@ from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore import plan as planner
-from orchestrator.commands.etcd.restore.command import MARGIN, RestoreOptions
+from orchestrator.commands.etcd.restore.options import RestoreOptions
 from orchestrator.commands.etcd.restore.plan import RAISED
+from orchestrator.commands.etcd.restore.revision import MARGIN
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
@@ -310,9 +311,9 @@ def test_snapshot_of_a_newer_etcd_is_refused(desk, down):
 
     err = desk.refuses()
 
-    assert "cp-1: etcd v3.6." in str(err)
+    assert "(cp-1): etcd v3.6." in str(err)
     assert "3.7.0" in str(err)
-    assert "upgrade" in err.remedy
+    assert "upgrade" in str(err)
 
 
 @pytest.mark.parametrize("storage", ["3.6.0", "3.5.0", ""])
@@ -350,8 +351,8 @@ def test_missing_etcd_is_refused_with_the_manual_procedure(desk):
 
     err = desk.refuses()
 
-    assert "cp-2: etcd" in str(err)
-    assert "etcdutl snapshot restore" in err.remedy
+    assert "(cp-2): etcd" in str(err)
+    assert "etcdutl snapshot restore" in str(err)
 
 
 def test_separate_wal_directory_is_refused(desk):
@@ -360,7 +361,7 @@ def test_separate_wal_directory_is_refused(desk):
     err = desk.refuses()
 
     assert "--wal-dir /wal" in str(err)
-    assert "etcdutl snapshot restore" in err.remedy
+    assert "etcdutl snapshot restore" in str(err)
 
 
 @pytest.mark.parametrize("etcd_runs", [True, False])
@@ -372,7 +373,7 @@ def test_missing_etcdutl_is_refused_with_an_image_to_pull(desk, etcd_runs):
     err = desk.refuses()
 
     assert all(word in str(err) for word in ("cp-1", "etcdutl", "registry.k8s.io/etcd:3.6.4-0"))
-    assert "ctr -n k8s.io images pull registry.k8s.io/etcd:3.6.5-0\n" in err.remedy
+    assert "ctr -n k8s.io images pull registry.k8s.io/etcd:3.6.5-0\n" in str(err)
 
 
 def test_stopped_etcd_without_containerd_is_refused_with_the_binaries_to_copy(desk):
@@ -382,7 +383,7 @@ def test_stopped_etcd_without_containerd_is_refused_with_the_binaries_to_copy(de
 
     err = desk.refuses()
 
-    assert all(word in err.remedy for word in ("etcdctl", "etcd-v3.5.21-linux-*.tar.gz", "/usr/local/bin", "cp-1"))
+    assert all(word in str(err) for word in ("etcdctl", "etcd-v3.5.21-linux-*.tar.gz", "/usr/local/bin", "cp-1"))
 
 
 def test_moved_manifest_is_collected_before_anything_else_changes(desk):
@@ -398,7 +399,7 @@ def test_moved_manifest_is_collected_before_anything_else_changes(desk):
 def test_missing_manifest_is_refused_by_name(desk):
     desk.tell("cp-2", "@@end", "@@absent kube-apiserver\n@@end")
 
-    assert "cp-2: kube-apiserver.yaml" in str(desk.refuses())
+    assert "(cp-2): kube-apiserver.yaml" in str(desk.refuses())
 
 
 def test_run_has_the_id_that_the_old_data_carries(desk):
@@ -442,7 +443,7 @@ def test_single_lost_member_should_be_replaced_instead(desk, dead):
     err = desk.refuses(dead=dead)
 
     assert "2 of 3" in str(err)
-    assert "orchestrator etcd replace-member cp-3" in err.remedy
+    assert "orchestrator etcd replace-member cp-3" in str(err)
     assert err.with_flags == ("--accept OneMemberLost",)
     assert desk.prepare(dead=dead, accept=("one-member-lost",)).plan.waves
 

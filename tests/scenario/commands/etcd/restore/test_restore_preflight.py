@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
-from orchestrator.commands.etcd.restore.encryption import require_decryption
+from orchestrator.commands.etcd.restore.encryption import KeyCheck
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiForbidden, Refused
@@ -45,7 +45,7 @@ def test_snapshot_from_before_a_key_rotation_is_refused_with_the_key_and_the_nod
 
     refusal = desk.refuses()
 
-    assert ('"k1"' in str(refusal), "cp-2:" in str(refusal), "cp-1" in str(refusal)) == (True, True, False)
+    assert ('"k1"' in str(refusal), "(cp-2)" in str(refusal), "cp-1" in str(refusal)) == (True, True, False)
     assert desk.prepare(accept=("undecryptable-data",)).plan.nodes() == tuple(OURS)
 
 
@@ -53,7 +53,7 @@ def test_snapshot_from_before_encryption_needs_the_identity_provider(desk):
     desk.store(objects=[(SECRET, PLAIN)])
     configure(desk, provider("aescbc", k1=OLD))
 
-    assert "identity" in desk.refuses().remedy
+    assert "identity" in str(desk.refuses())
 
 
 class KeyTestHost:
@@ -78,7 +78,7 @@ def check_keys(desk, host):
     desk.app.host = lambda _: host
     snapshot = VerifiedSnapshot(desk.file, "", examine(desk.file), None)
     hosts = {node: EtcdHost(node, servers="https://127.0.0.1:2379") for node in OURS}
-    return require_decryption(desk.app, snapshot, hosts, desk.said.append, drill=True)
+    return KeyCheck(desk.app, snapshot, hosts).require_decryption(desk.said.append, drill=True)
 
 
 def test_different_secret_under_the_same_name_is_found_with_one_test_for_equal_files(desk):
@@ -104,6 +104,16 @@ def test_host_that_cannot_check_its_api_server_is_refused_while_the_api_is_down(
 
     assert all(word in str(desk.refuses()) for word in ("MissingBinary", "cp-3"))
     assert desk.prepare(accept=("failed-preflight",)).plan.nodes() == tuple(OURS)
+
+
+def test_all_findings_are_listed_at_once_with_the_flags_that_accept_them(desk):
+    desk.store(objects=WITH_K1)
+    desk.site.machines["cp-3"].answers = {PREREQUISITES: lambda: prerequisites(missing=["flock"])}
+
+    refusal = desk.refuses()
+
+    assert refusal.with_flags == ("--accept UndecryptableData", "--accept FailedPreflight")
+    assert desk.prepare(accept=("UndecryptableData", "FailedPreflight")).plan.nodes() == tuple(OURS)
 
 
 # ---- changes since the snapshot ---------------------------------------------------------------------------------

@@ -7,9 +7,11 @@ import pytest
 
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.etcd.restore import command as restores
-from orchestrator.commands.etcd.restore.command import RestoreOptions
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.commands.etcd.restore.options import RestoreOptions
+from orchestrator.commands.etcd.restore.preflight import member_findings, new_directory_findings
+from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
 from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
@@ -33,52 +35,50 @@ class Reader:
         return HostLayout(kubectl="/usr/bin/kubectl")
 
 
-def refuse(target, *, host=HOST, occupied=False):
-    restores._refuse_path(Reader(occupied=occupied), "plan-1", {"cp-1": host}, target)
+def findings_for(target, *, host=HOST, occupied=False):
+    return list(new_directory_findings(Reader(occupied=occupied), "plan-1", {"cp-1": host}, target))
 
 
 def test_unused_path_is_accepted():
-    refuse("/var/lib/etcd-from-backup")
+    assert findings_for("/var/lib/etcd-from-backup") == []
 
 
 def test_new_path_needs_kubectl_to_update_kubeadm_config():
     reader = Reader()
     reader.layout = lambda _: HostLayout()
 
-    with pytest.raises(Refused, match="kubectl"):
-        restores._refuse_path(reader, "plan-1", {"cp-1": HOST}, "/var/lib/new")
+    [finding] = new_directory_findings(reader, "plan-1", {"cp-1": HOST}, "/var/lib/new")
+
+    assert "kubectl" in finding.text
 
 
 @pytest.mark.parametrize("target", ["/var/lib/etcd", "/var/lib/etcd/new", "/var/lib"])
 def test_path_that_overlaps_the_old_data_is_refused(target):
-    with pytest.raises(Refused, match=r"overlaps.*/var/lib/etcd$"):
-        refuse(target)
+    [finding] = findings_for(target)
+
+    assert "overlaps" in finding.text
 
 
 def test_existing_path_is_refused_with_an_alternative():
-    with pytest.raises(Refused, match="/var/lib/new") as caught:
-        refuse("/var/lib/new", occupied=True)
+    [finding] = findings_for("/var/lib/new", occupied=True)
 
-    assert "--data-dir /var/lib/new-2" in caught.value.remedy
+    assert "--data-dir /var/lib/new-2" in finding.remedy
 
 
 def test_data_mounted_at_another_path_is_refused():
-    host = replace(HOST, flags={"data-dir": "/data"})
+    [finding] = findings_for("/var/lib/new", host=replace(HOST, flags={"data-dir": "/data"}))
 
-    with pytest.raises(Refused, match="/data") as caught:
-        refuse("/var/lib/new", host=host)
-
-    assert "--data-dir-mode" in caught.value.remedy
+    assert "--data-dir-mode" in finding.remedy
 
 
-def test_changed_address_is_refused_because_the_data_is_intact():
-    flags = {"name": "cp-1", "listen-peer-urls": "https://10.0.0.1:2380"}
-    host = replace(HOST, flags=flags, manifest=object(), addresses=("127.0.0.1", "10.0.0.7"))
+def test_all_problems_of_a_member_are_listed():
+    flags = {"name": "cp-1", "listen-peer-urls": "https://10.0.0.1:2380", "wal-dir": "/wal"}
+    manifest = Manifest("/etc/kubernetes/manifests/etcd.yaml", "")
+    host = replace(HOST, flags=flags, manifest=manifest, version="3.5.21", addresses=("127.0.0.1", "10.0.0.7"))
 
-    with pytest.raises(Refused, match=r"10\.0\.0\.1.*10\.0\.0\.7") as caught:
-        restores._check_hosts({"cp-1": host}, None)
+    checks = [finding.check for finding in member_findings(host, "3.6.0")]
 
-    assert "address" in caught.value.remedy
+    assert checks == ["ChangedAddress", "UnknownMember", "SeparateWal", "NewerSnapshot"]
 
 
 @pytest.mark.parametrize("target", ["new", "/", "/etcd", "/var/lib/../etcd", "/var/lib/x y", "/var/lib/x/", "/a/$(b)"])

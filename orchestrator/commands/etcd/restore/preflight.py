@@ -1,0 +1,196 @@
+"""Find everything that blocks a restore, so that the operator can fix it all at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from orchestrator import suggest
+from orchestrator.accepting import shown_name
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.etcd.preflight import check as prerequisites
+from orchestrator.commands.etcd.restore.hosts import (
+    foreign_host_findings,
+    members_without_host,
+    skip_hint,
+)
+from orchestrator.commands.etcd.restore.options import NEW_PATH, ONE_MEMBER
+from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_findings
+from orchestrator.commands.etcd.restore.situation import Situation
+from orchestrator.engine.parallel import run_all
+from orchestrator.errors import Refused
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.components.static_pod_steps import RESTORE
+from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd.hosts import (
+    OLD_ADDRESS,
+    EtcdHost,
+    manifests_to_put_back,
+    refuse_foreign_data,
+    refuse_services,
+)
+from orchestrator.maintenance.etcd.members import quorum
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+
+
+def find_blockers(app: Connection, situation: Situation) -> Iterator[Finding]:
+    """Yield the findings that --accept does not cover. Checks that lack their facts are skipped."""
+    reader = app.reader
+    options = situation.options
+    members = situation.member_hosts
+
+    yield from _topology_findings(situation)
+    for host in situation.hosts.values():
+        yield from _component_findings(host)
+    for host in members.values():
+        yield from member_findings(host, situation.verified.snapshot.storage)
+    if prerequisites.ACCEPT not in options.accept:
+        yield from prerequisites.find_obstacles(
+            reader, situation.hosts, restarted=situation.hosts, members=len(members), now=app.clock.wall()
+        )
+    identified = {node: host for node, host in members.items() if _is_identified(host)}
+    for findings in run_all(list(identified), lambda node: _tool_findings(reader, members[node])).values():
+        yield from findings
+    if not members or len(identified) < len(members):
+        return  # reported above; the remaining checks need every member's name, address and directory
+
+    if OTHER_CLUSTER not in options.accept:
+        yield from origin_findings(situation.hosts, situation.verified, options.dead)
+        if not situation.is_api_up:
+            yield from foreign_host_findings(app, situation.hosts)
+    yield from _membership_findings(reader, situation)
+    if options.target:
+        yield from new_directory_findings(reader, situation.plan_name, members, options.target)
+
+
+def _forbidden(check: str, where: str, text: str, remedy: str) -> Finding:
+    return Finding(check, Severity.FORBIDDEN, where, text, remedy)
+
+
+def _refusal_as_findings(check: str, host: EtcdHost, require: Callable[[EtcdHost], object]) -> list[Finding]:
+    """Run a check that other commands share, and that raises Refused."""
+    try:
+        require(host)
+    except Refused as err:
+        return [_forbidden(check, host.node, str(err).removeprefix(f"{host.node}: "), err.remedy)]
+    return []
+
+
+def _by_hand() -> str:
+    return f"restore by hand with `etcdutl snapshot restore`: {suggest.orchestrator('help disaster-recovery')}"
+
+
+def _is_identified(host: EtcdHost) -> bool:
+    return bool(host.managed and host.data and host.name and host.peer_urls)
+
+
+def _topology_findings(situation: Situation) -> Iterator[Finding]:
+    """Check that both etcd and API servers were found."""
+    hosts = situation.hosts
+    if not situation.member_hosts:
+        text = f"no etcd host was found ({next(iter(hosts.values())).servers})"
+        yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.NAME_HOSTS}\nor {_by_hand()}")
+    if all(host.managed and not host.servers for host in hosts.values()):
+        text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
+        yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.NAME_HOSTS}")
+
+
+def _component_findings(host: EtcdHost) -> Iterator[Finding]:
+    """Check that the host's components can be stopped and started again."""
+    yield from _refusal_as_findings("MissingManifest", host, manifests_to_put_back)
+    yield from _refusal_as_findings("ServiceSettings", host, refuse_services)
+    for component in host.loose:
+        text = f"{component} is neither a static pod nor a systemd service"
+        yield _forbidden("UnmanagedComponent", host.node, text, _by_hand())
+
+
+def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
+    """Check that the host's member can be restored from a snapshot with this storage version."""
+    node = host.node
+    if not host.managed:
+        text = "etcd is neither a static pod nor a systemd service" if host.how else "etcd was not found"
+        yield _forbidden("UnmanagedComponent", node, text, _by_hand())
+        return
+    if host.moved:
+        yield _forbidden("ChangedAddress", node, host.moved, OLD_ADDRESS)
+    if not _is_identified(host):
+        text = "etcd's data directory or member name is unknown"
+        yield _forbidden("UnknownMember", node, text, f"check {host.settings} on {node}")
+    yield from _refusal_as_findings("ForeignData", host, refuse_foreign_data)
+    if wal_dir := host.flags.get("wal-dir"):
+        yield _forbidden("SeparateWal", node, f"etcd has a separate --wal-dir {wal_dir}", _by_hand())
+    if host.service and "etcdctl" not in host.tools:
+        yield _forbidden("RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install("etcdctl"))
+    storage = parse(storage_version or "3.5.0")
+    if storage and host.program and host.program.line < storage.line:
+        text = f"etcd {host.program} cannot read a snapshot with storage version {storage_version}"
+        yield _forbidden("NewerSnapshot", node, text, "upgrade the control plane first, or use an older snapshot")
+
+
+def _tool_findings(reader: ClusterReader, host: EtcdHost) -> list[Finding]:
+    return _refusal_as_findings("RestoreTool", host, lambda member: restore_tool.require_for_member(reader, member))
+
+
+def _membership_findings(reader: ClusterReader, situation: Situation) -> Iterator[Finding]:
+    """Check that every member is either restored or skipped, and that replacing a member would not be enough."""
+    skipped = situation.options.dead
+    gone = skipped
+    if not any(host.stacked for host in situation.hosts.values()):
+        peer_urls = members_without_host(reader, situation.hosts)
+        gone = tuple(peer_urls)
+        # Only the numbers can be compared: --skip-node may be a host's name, which need not be that of its member.
+        if len(gone) > len(skipped):
+            for name in sorted(set(gone) - set(skipped)):
+                text = f"the host of etcd member {name} ({peer_urls[name]}) is unknown, so it would keep its old data"
+                yield _forbidden("UnknownHost", CLUSTER, text, f"{etcds.NAME_HOSTS}\n{skip_hint(name)}")
+            return
+    if ONE_MEMBER not in situation.options.accept:
+        yield from _quorum_findings(situation.member_hosts, gone)
+
+
+def _quorum_findings(hosts: Mapping[str, EtcdHost], gone: Sequence[str]) -> Iterator[Finding]:
+    members = len(hosts) + len(gone)
+    lost = [name for name, host in hosts.items() if not _is_healthy(host)] + list(gone)
+    healthy = members - len(lost)
+    if lost and healthy >= quorum(members):
+        text = (
+            f"etcd has quorum and needs no restore: {healthy} of {members} members are healthy, only {', '.join(lost)} "
+            f"{'is' if len(lost) == 1 else 'are'} lost. A restore would lose all later writes"
+        )
+        remedy = f"replace the lost member instead: {suggest.orchestrator('etcd replace-member', lost[0])}"
+        yield Finding(shown_name(ONE_MEMBER), Severity.ERROR, CLUSTER, text, remedy)
+
+
+def _is_healthy(host: EtcdHost) -> bool:
+    health_error = host.health
+    return host.status is not None and not health_error
+
+
+def new_directory_findings(
+    reader: ClusterReader, plan: str, hosts: Mapping[str, EtcdHost], target: str
+) -> Iterator[Finding]:
+    """Check that every member can use `target` as its new data directory."""
+    use_swap = "remove --data-dir-mode: the restore then swaps the data directory, and keeps the old one"
+    unusable = f"{target} cannot be the new data directory"
+    for node, host in hosts.items():
+        on_host = host.manifest.data_dir if host.manifest else host.data  # this may be a symlink to `host.data`
+        in_container = host.flags.get("data-dir", on_host)
+        if host.service:
+            text = f"etcd is a systemd service, and a restore does not change {host.service.unit}"
+            yield _forbidden("NewDataDir", node, text, use_swap)
+        elif in_container != on_host:
+            text = f"etcd's container mounts {on_host} at {in_container}, unlike in kubeadm's manifest"
+            yield _forbidden("NewDataDir", node, text, use_swap)
+        elif Path(target).is_relative_to(host.data) or Path(host.data).is_relative_to(target):
+            text = f"{unusable}: it overlaps the current one, {host.data}"
+            yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {NEW_PATH}-2")
+        elif "occupied" in sections(reader.ask(node, RESTORE, plan, host.data, target)):
+            text = f"{unusable}: it already exists"
+            yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {target}-2")
+    first = next(iter(hosts))
+    if not hosts[first].service and not reader.layout(first).kubectl:
+        text = "the restore needs kubectl to write the new directory to kubeadm-config"
+        yield _forbidden("NewDataDir", first, text, f"install kubectl on {first}, or remove --data-dir-mode")

@@ -1,0 +1,35 @@
+"""Choose the revision at which the restored data starts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.inventory import runs_on
+from orchestrator.commands.etcd.restore import plan as planner
+from orchestrator.commands.etcd.restore.steps import WaitForQuorum
+from orchestrator.maintenance.etcd.hosts import (
+    EtcdHost,
+)
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+
+#: Added to the live revision if it is known, to cover what clients have seen since it was read.
+MARGIN = 1_000_000
+
+
+def revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, restored_before: int) -> int:
+    """Return what to add to the snapshot's revision, so that it exceeds any revision that clients have seen.
+
+    A kubelet that watches from a higher revision gets no events, and so starts and stops no pods.
+    """
+    live = [host.status.revision for host in hosts.values() if host.status]
+    highest = max(snapshot.revision, restored_before, *live)
+    # An etcd that lost its data starts again at revision 1, so its revision says nothing about the clients.
+    is_current = len(live) == len(hosts) and max(live) == highest
+    return highest - snapshot.revision + (MARGIN if is_current else planner.RAISED)
+
+
+def highest_restored_revision(app: Connection) -> int:
+    """Return the highest revision that a restore from this machine gave the cluster; 0 if there was none."""
+    steps = (step for run in runs_on(app.session) for step in run.plan.steps_of(WaitForQuorum.Params))
+    return max((step.params.revision for step in steps), default=0)

@@ -1,0 +1,39 @@
+"""The facts from which a restore is checked and planned."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from orchestrator.commands.etcd.restore.options import RestoreOptions
+from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.maintenance.etcd.hosts import (
+    EtcdHost,
+)
+from orchestrator.maintenance.etcd.members import is_corrupt, serves
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Situation:
+    """A snapshot, and the hosts that it is to be restored on."""
+
+    plan_name: str
+    options: RestoreOptions
+    verified: VerifiedSnapshot
+    hosts: Mapping[str, EtcdHost]  # all API server and etcd hosts, except those of --skip-node
+    is_api_up: bool
+
+    @property
+    def member_hosts(self) -> dict[str, EtcdHost]:
+        """The hosts that must have a member, because they do not use an external etcd."""
+        return {name: host for name, host in self.hosts.items() if not host.external}
+
+    @property
+    def backup_source(self) -> str | None:
+        """A node with a working member, preferably without a CORRUPT alarm."""
+        corrupt = {
+            name: is_corrupt(host.status)
+            for name, host in self.member_hosts.items()
+            if host.status and serves(host.health)
+        }
+        return min(corrupt, key=lambda node: corrupt[node], default=None)

@@ -1,0 +1,52 @@
+"""What the operator should know before confirming a restore."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from orchestrator.commands.etcd.restore.origin import origin_warnings
+from orchestrator.commands.etcd.restore.situation import Situation
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.etcd.hosts import (
+    EtcdHost,
+    manifests_to_put_back,
+)
+
+
+def restore_warnings(situation: Situation) -> Iterator[str]:
+    """Yield the warnings about the snapshot and the hosts."""
+    verified = situation.verified
+    yield from _version_warnings(verified.record, situation.hosts)
+    for host in situation.hosts.values():
+        yield from _manifest_warnings(host)
+    if situation.backup_source is None:
+        yield "no etcd member responds, so the current state cannot be backed up; the old data is kept"
+    for node in situation.options.dead:
+        yield f"{node} is skipped: it must never come back with its old etcd data"
+    for alarm in verified.snapshot.alarms:
+        yield f"the snapshot contains an alarm, which the restore clears: {alarm}"
+    yield from origin_warnings(situation.hosts, verified, situation.options.accept)
+
+
+def _manifest_warnings(host: EtcdHost) -> Iterator[str]:
+    node = host.node
+    for manifest in manifests_to_put_back(host):
+        yield (
+            f"{node}: {manifest.component}.yaml is missing; the restore moves it back from {manifest.path}"
+            " (cancel if that is an old copy)"
+        )
+    for component, candidates in host.absent.items():
+        if not candidates:
+            yield f"{node}: {component}.yaml is missing and was not found; {component} stays down until you put it back"
+
+
+def _version_warnings(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:
+    """Warn if the snapshot is from another minor version, whose objects the API server may be unable to read."""
+    old = parse(record.kubernetes) if record else None
+    for name, host in hosts.items():
+        new = host.kubernetes
+        if old and new and old.line != new.line:
+            versions = f"the snapshot is from Kubernetes {old}, but {name} runs {new}"
+            return [f"{versions}: objects in API versions that {new} does not support will be unreadable"]
+    return []
