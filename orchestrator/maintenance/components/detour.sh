@@ -7,25 +7,25 @@
 # they are, at the beginning and at the end.
 chain=ORCHESTRATOR-DETOUR
 end_detour() {
-  for program in iptables ip6tables; do
+  for iptables in iptables ip6tables; do
     for hook in nat/PREROUTING nat/OUTPUT nat/POSTROUTING filter/FORWARD; do
-      set -- "$program" -w -t "${hook%/*}"
-      while "$@" -D "${hook#*/}" -j "$chain-$(short "$hook")"; do :; done
-      "$@" -F "$chain-$(short "$hook")" && "$@" -X "$chain-$(short "$hook")"
+      set -- "$iptables" -w -t "${hook%/*}"
+      while "$@" -D "${hook#*/}" -j "$chain-$(hook_suffix "$hook")"; do :; done
+      "$@" -F "$chain-$(hook_suffix "$hook")" && "$@" -X "$chain-$(hook_suffix "$hook")"
     done
   done 2> /dev/null
   true
 }
-short() { printf '%.4s' "${1#*/}"; }
+hook_suffix() { printf '%.4s' "${1#*/}"; }
 rule() {
-  hook=$1 own=$chain-$(short "$1"); shift
-  if "$program" -w -t "${hook%/*}" -N "$own" 2> /dev/null; then
-    "$program" -w -t "${hook%/*}" -I "${hook#*/}" -j "$own" || return
+  hook=$1 own=$chain-$(hook_suffix "$1"); shift
+  if "$iptables" -w -t "${hook%/*}" -N "$own" 2> /dev/null; then
+    "$iptables" -w -t "${hook%/*}" -I "${hook#*/}" -j "$own" || return
   fi
-  "$program" -w -t "${hook%/*}" -A "$own" -p tcp "$@"
+  "$iptables" -w -t "${hook%/*}" -A "$own" -p tcp "$@"
 }
 detour() {
-  case $3 in \[*) program=ip6tables loopback=::1 ;; *) program=iptables loopback=127.0.0.0/8 ;; esac
+  case $3 in \[*) iptables=ip6tables loopback=::1 ;; *) iptables=iptables loopback=127.0.0.0/8 ;; esac
   to=$(echo "${3%:*}" | tr -d '[]')
   rule filter/FORWARD -m conntrack --ctstate DNAT --ctreplsrc "$to" --ctreplsrcport "${3##*:}" -j ACCEPT &&
     rule nat/POSTROUTING -d "$to" --dport "${3##*:}" -m conntrack --ctstate DNAT -j MASQUERADE &&

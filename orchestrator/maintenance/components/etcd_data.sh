@@ -1,6 +1,6 @@
-# Functions that move etcd's data. They use the variables that etcd_places.sh lists.
+# Functions that move etcd's data. They use the variables that etcd_paths.sh lists.
 # shellcheck disable=SC2154
-. ./maintenance/components/etcd_places.sh
+. ./maintenance/components/etcd_paths.sh
 . ./maintenance/components/kubelet.sh
 . ./maintenance/components/require_etcd_data.sh
 require_stopped() {

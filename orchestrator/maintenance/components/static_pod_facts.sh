@@ -1,4 +1,4 @@
-# etcd_places.sh describes the arguments.
+# etcd_paths.sh describes the arguments.
 . ./maintenance/components/static_pod_state.sh
 set -u
 # A control plane node may have no etcd member.

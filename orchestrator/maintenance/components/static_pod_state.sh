@@ -1,12 +1,12 @@
-# `describe_static_pods` reports the components and etcd's data, with the variables that etcd_places.sh lists. A service
+# `describe_static_pods` reports the components and etcd's data, with the variables that etcd_paths.sh lists. A service
 # that systemd may start counts as a manifest, and one that is kept down as a manifest that was moved aside.
 # shellcheck disable=SC2154
 # A component counts as running while it has a process: an API server closes its port half a minute before it exits.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/manifest_values.sh
 . ./cluster/facts/processes.sh
-. ./maintenance/components/etcd_places.sh
-old() { heading before "$1"; du -s -B1 "$1" 2> /dev/null | cut -f1 | body; }
+. ./maintenance/components/etcd_paths.sh
+describe_old_data() { heading before "$1"; du -s -B1 "$1" 2> /dev/null | cut -f1 | body; }
 describe_static_pods() {
   aside=$(aside_path "$plan") || exit
   old_manifest=$(old_manifest_path) || exit
@@ -32,10 +32,10 @@ describe_static_pods() {
   done
   [ -z "$kubelet" ] || systemctl is-active --quiet kubelet || heading halted
   if [ -n "$target" ]; then
-    [ ! -e "$old_manifest" ] || old "$data"
+    [ ! -e "$old_manifest" ] || describe_old_data "$data"
     [ ! -e "$target" ] || heading occupied
   elif [ -e "$old_data" ]; then
-    old "$old_data"
+    describe_old_data "$old_data"
   fi
   [ ! -e "$staged_data" ] || heading beside
   [ ! -e "$staged_data/ready" ] || heading staged

@@ -10,8 +10,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from orchestrator.cluster.commands import run_command
-from orchestrator.cluster.facts.sections import Section, define, sections
+from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import (
@@ -72,18 +74,18 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     aside: list[str] = []  # those that the run has stopped, and can start again
     kept_down: list[str] = []  # those among them that are services
     processes: list[str] = []  # those that are running
-    halted: bool = False  # the run has stopped the kubelet
-    beside: bool = False  # a directory for the restored data exists
-    staged: bool = False  # the restored data is complete
-    raised: bool = False  # the old data has been given a higher revision
-    before: bool = False  # the old data has been set aside
-    before_bytes: int = 0
-    old: str = ""  # where the old data is
-    member: bool = False  # the data directory contains a member
-    occupied: bool = False  # the new data directory is in use
-    released: bool = False  # the old data has been put back
-    forgotten: bool = False  # the old data has been deleted
-    pointed: bool = False  # etcd.yaml points to the restored data
+    kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
+    has_staging_dir: bool = msgspec.field(name="beside", default=False)  # a directory for the restored data exists
+    has_staged_data: bool = msgspec.field(name="staged", default=False)  # the restored data is complete
+    has_bumped_copy: bool = msgspec.field(name="raised", default=False)  # the old data has been given a higher revision
+    old_data_saved: bool = msgspec.field(name="before", default=False)  # the old data has been set aside
+    old_data_bytes: int = msgspec.field(name="before_bytes", default=0)
+    old_data_path: str = msgspec.field(name="old", default="")  # where the old data is
+    has_member_dir: bool = msgspec.field(name="member", default=False)  # the data directory contains a member
+    target_exists: bool = msgspec.field(name="occupied", default=False)  # the new data directory is in use
+    old_data_put_back: bool = msgspec.field(name="released", default=False)  # the old data has been put back
+    deletion_started: bool = msgspec.field(name="forgotten", default=False)  # the deletion of the old data has begun
+    manifest_matches: bool = msgspec.field(name="pointed", default=False)  # etcd.yaml points to the restored data
 
 
 class ScriptStep(Converge):
@@ -96,7 +98,7 @@ class ScriptStep(Converge):
         run.guard()
         self.run_script(writer, step, self.shell, self.stdin(writer, step, facts), **self.arguments(step, facts))
 
-    def places(self, params: Any) -> Arguments:
+    def common_arguments(self, params: Any) -> Arguments:
         """Return the parameters that every script has."""
         return {"plan": params.plan, "data": params.data, "target": params.target, "units": " ".join(params.units)}
 
@@ -118,7 +120,7 @@ class ScriptStep(Converge):
         **arguments: str | Sequence[str],
     ) -> None:
         """Run any script on the step's host."""
-        argv = invocation(shell, **self.places(step.params), **arguments)
+        argv = invocation(shell, **self.common_arguments(step.params), **arguments)
         remedy = f"fix that on {step.node}, then resume{self.undo_hint}"
         run_command(writer, step.node, argv, timeout_s=step.timeout_s or 600.0, remedy=remedy, stdin=stdin)
 
@@ -127,15 +129,15 @@ class HostStep(ScriptStep):
     """A step that changes static pods or etcd's data. Its script sources etcd_data.sh."""
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> StaticPodFacts:
-        answer = sections(reader.ask(step.node, RESTORE, *query_words(step.params)))
-        if "end" not in answer:
+        output = sections(reader.ask(step.node, RESTORE, *query_args(step.params)))
+        if "end" not in output:
             raise FactUnreadable(
                 f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume"
             )
-        return parse_static_pods(answer)
+        return parse_static_pods(output)
 
 
-def query_words(params: HostParams) -> tuple[str, ...]:
+def query_args(params: HostParams) -> tuple[str, ...]:
     """Return the arguments of `RESTORE`, without empty ones at the end."""
     if params.units:
         return params.plan, params.data, params.target, " ".join(params.units)
@@ -153,33 +155,35 @@ def needed_unless_running(
     return Blocked(f"{step.node}: {', '.join(running)} is running", remedy, until=stopped, then=why)
 
 
-def parse_static_pods(answer: Mapping[str, Sequence[Section]]) -> StaticPodFacts:
+def parse_static_pods(output: Sections) -> StaticPodFacts:
     """Return the facts in an answer to `RESTORE`."""
-    before = answer["before"][0] if "before" in answer else None
+    before = output["before"][0] if "before" in output else None
     size = before.text.strip() if before else ""
-    free, held = ([section.words[0] for section in answer.get(key, ())] for key in ("free", "held"))
-    manifests, aside = (_manifest_names(answer[key][0].text) if key in answer else [] for key in ("manifests", "aside"))
+    startable_units = [section.words[0] for section in output.get("free", ())]
+    held_units = [section.words[0] for section in output.get("held", ())]
     return StaticPodFacts(
-        manifests=manifests + free,
-        aside=aside + held,
-        kept_down=held,  # not named `held`, a fact of packages that every undo reads
-        processes=sorted({section.words[0] for section in answer.get("process", ())}),
-        halted="halted" in answer,
-        beside="beside" in answer,
-        staged="staged" in answer,
-        raised="raised" in answer,
-        before="before" in answer,
-        before_bytes=int(size) if size.isdigit() else 0,
-        old=before.words[0] if before else "",
-        member="member" in answer,
-        occupied="occupied" in answer,
-        released="released" in answer,
-        forgotten="forgotten" in answer,
-        pointed="pointed" in answer and "elsewhere" not in answer,  # while there are two copies, both must point there
+        manifests=manifest_names(output.text("manifests")) + startable_units,
+        aside=manifest_names(output.text("aside")) + held_units,
+        kept_down=held_units,  # not named `held`, a fact of packages that every undo reads
+        processes=sorted({section.words[0] for section in output.get("process", ())}),
+        kubelet_stopped="halted" in output,
+        has_staging_dir="beside" in output,
+        has_staged_data="staged" in output,
+        has_bumped_copy="raised" in output,
+        old_data_saved="before" in output,
+        old_data_bytes=int(size) if size.isdigit() else 0,
+        old_data_path=before.words[0] if before else "",
+        has_member_dir="member" in output,
+        target_exists="occupied" in output,
+        old_data_put_back="released" in output,
+        deletion_started="forgotten" in output,
+        # While there are two copies of etcd.yaml, both must match.
+        manifest_matches="pointed" in output and "elsewhere" not in output,
     )
 
 
-def _manifest_names(text: str) -> list[str]:
+def manifest_names(text: str) -> list[str]:
+    """Return the components in the output of `ls ./*.yaml`."""
     return sorted(line.removeprefix("./").removesuffix(".yaml") for line in text.split())
 
 
@@ -203,10 +207,10 @@ class StopStaticPods(HostStep):
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when there is neither a manifest nor a process."""
-        if step.params.back and not facts.before:
+        if step.params.back and not facts.old_data_saved:
             return Done("the old data is in place, so nothing has to stop")
-        left = [n for n in step.params.names if n in facts.manifests or n in facts.processes]
-        return Needed(f"stop {', '.join(left)}") if left else Done(f"stopped: {', '.join(step.params.names)}")
+        remaining = [name for name in step.params.names if name in facts.manifests or name in facts.processes]
+        return Needed(f"stop {', '.join(remaining)}") if remaining else Done(f"stopped: {', '.join(step.params.names)}")
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
         by_kubelet = "yes" if step.params.by_kubelet else "no"
@@ -232,13 +236,17 @@ class StartStaticPods(HostStep):
         if not history.has_started:  # a preview: nothing is stopped yet
             return Needed(f"start {', '.join(step.params.names)}")
         known = _with_manifest(step, facts)
-        waiting = [n for n in known if n not in facts.manifests or n not in facts.processes or n in facts.kept_down]
+        waiting = [
+            name
+            for name in known
+            if name not in facts.manifests or name not in facts.processes or name in facts.kept_down
+        ]
         if not known:
             return Blocked(
                 f"{step.node} has no manifest for {', '.join(step.params.names)}",
                 f"look for it in /etc/kubernetes on {step.node}",
             )
-        if not waiting and facts.halted:  # the command that stopped the kubelet was killed
+        if not waiting and facts.kubelet_stopped:  # the command that stopped the kubelet was killed
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(f"running: {', '.join(known)}")
 

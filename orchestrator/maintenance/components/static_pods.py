@@ -45,15 +45,15 @@ def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
     return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node))
 
 
-def find_other_data(reader: ClusterReader, host: HostFacts, then: str) -> OtherData | None:
+def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> OtherData | None:
     """Return the data on which a new manifest would start etcd, if that is not its current data.
 
-    `then` is the data directory in the new manifest.
+    `new_dir` is the data directory in the new manifest.
     """
-    now = host.manifests["etcd"].data_dir if "etcd" in host.manifests else ""
-    if not now or not then or now == then:
+    current_dir = host.manifests["etcd"].data_dir if "etcd" in host.manifests else ""
+    if not current_dir or not new_dir or current_dir == new_dir:
         return None
-    return parse_other_data(reader.ask(host.node, queries.OTHER_DATA, now, then), now)
+    return parse_other_data(reader.ask(host.node, queries.OTHER_DATA, current_dir, new_dir), current_dir)
 
 
 def find_misplaced_data(
@@ -63,8 +63,8 @@ def find_misplaced_data(
 
     `hosts` has all control plane nodes, and `configuration` is kubeadm's ClusterConfiguration.
     """
-    then = data_dir(configuration)
-    found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], then))
+    new_dir = data_dir(configuration)
+    found = run_all(tuple(hosts), lambda name: find_other_data(reader, hosts[name], new_dir))
     directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
     return {
         name: (str(data), keep_data(name, data, configuration, directories)) for name, data in found.items() if data
@@ -77,11 +77,13 @@ def describe_static_pods(reader: ClusterReader, node: str) -> str:
         versions = static_pod_versions(host_facts(reader, node), JobStatus("absent"))
     except HostError as err:
         return f"cannot determine what is running on {node}: {err}"
-    manifests, components = versions.manifests, versions.components
+    manifests = versions.manifests
+    components = versions.components
     pods = []
     for name in STATIC:
         if name in manifests or name in components:
-            manifest, process = manifests.get(name, "none"), components.get(name, "not running")
+            manifest = manifests.get(name, "none")
+            process = components.get(name, "not running")
             pods.append(f"{name} {process}" + ("" if manifest.startswith(process) else f" (manifest {manifest})"))
     return f"current state of {node}: {'; '.join(pods) or 'no static pods'}; kubeadm's backups are in {BACKUPS}"
 
@@ -94,17 +96,17 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
     hints = ["fix the cause, then resume the run"]
     if not step.params.version:  # not an upgrade: no version has changed
         return hints[0]
-    only = control_plane and len(step.params.control_planes) == 1
+    is_only_control_plane = control_plane and len(step.params.control_planes) == 1
     rollback = suggest.orchestrator("upgrade rollback", step.node)
     if not getattr(step.params, "rollback", False):
         hints += _retry_hints(step, run)
         if control_plane:
-            without_api = " (works even while the API server is down)" if only else ""
+            without_api = " (works even while the API server is down)" if is_only_control_plane else ""
             hints.append(f"to roll this node back to its previous version{without_api}: {rollback}")
         return "\n".join(hints)
-    if only and not step.params.without_api:
+    if is_only_control_plane and not step.params.without_api:
         hints.append(f"if the API server stays down, start the rollback again without it: {rollback}")
-    if only:
+    if is_only_control_plane:
         hints.append(
             f"as a last resort, restore kubeadm's backups in {BACKUPS}/kubeadm-backup-* on {step.node} by hand: "
             f"{suggest.orchestrator('help rollback')}"

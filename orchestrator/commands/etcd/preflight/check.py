@@ -25,13 +25,13 @@ def find_obstacles(
     """
 
     def of_host(node: str) -> list[Finding]:
-        answer = reader.ask(node, facts.PREREQUISITES, *facts.BINARIES)
+        output = reader.ask(node, facts.PREREQUISITES, *facts.BINARIES)
         obstacles: list[Finding] = []
         if node in restarted:
-            obstacles += facts.host_obstacles(hosts[node], answer, members=members, now=now)
+            obstacles += facts.host_obstacles(hosts[node], output, members=members, now=now)
         if hosts[node].servers:
             error, _ = parse_api(reader.ask(node, queries.API, "0"))
-            obstacles += facts.api_check_obstacles(node, answer, error, now=now)
+            obstacles += facts.api_check_obstacles(node, output, error, now=now)
         return obstacles
 
     by_host = run_all(list(hosts), of_host)

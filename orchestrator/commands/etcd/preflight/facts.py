@@ -40,9 +40,10 @@ def _obstacle(node: str, reason: str, text: str, remedy: str) -> Finding:
     return Finding(shown_name(ACCEPT), Severity.ERROR, node, f"{reason}: {text}", remedy)
 
 
-def host_obstacles(host: EtcdHost, answer: str, *, members: int, now: float) -> Iterator[Finding]:
+def host_obstacles(host: EtcdHost, output: str, *, members: int, now: float) -> Iterator[Finding]:
     """Yield what prevents a run from restarting this host's components. `members` is etcd's size afterwards."""
-    node, parts = host.node, sections(answer)
+    node = host.node
+    parts = sections(output)
     if missing := [name for name in _FOR_DATA if name in _missing(parts)]:
         yield _obstacle(
             node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
@@ -68,11 +69,11 @@ def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[Finding]:
         yield _obstacle(node, "RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
 
 
-def api_check_obstacles(node: str, answer: str, error: str, *, now: float) -> Iterator[Finding]:
+def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> Iterator[Finding]:
     """Yield why the health check of this host's API server can never pass. `error` is its result now, or ""."""
     if not error:
         return
-    parts = sections(answer)
+    parts = sections(output)
     expired = [section.words[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
     cannot_check = f"the API server of {node} cannot be checked"
     if set(_API_CLIENTS) <= _missing(parts):

@@ -5,11 +5,11 @@
 . ./maintenance/components/occupied.sh
 set -eu; umask 077
 use_rebuild "$1" "$2"; shift 2
-mkdir -p -m 700 "$here"
+mkdir -p -m 700 "$work_dir"
 [ ! -e "$mark/own" ] || exit 0
 found=$(occupied "$data" | tr '\n' ' ')
 [ -z "$found" ] || { echo "the machine is in use: found $found" >&2; exit 6; }
-for name in $programs; do ! runs "$name" || { echo "the machine is in use: $name is running" >&2; exit 6; }; done
+for name in $components; do ! runs "$name" || { echo "the machine is in use: $name is running" >&2; exit 6; }; done
 rm -rf -- "$mark.new"; mkdir -m 700 "$mark.new"
 systemctl is-enabled kubelet > "$mark.new/enabled" 2> /dev/null || true
 systemctl is-active kubelet > "$mark.new/active" 2> /dev/null || true

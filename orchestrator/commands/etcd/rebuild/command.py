@@ -52,14 +52,14 @@ class _Source:
     """A verified snapshot on this machine, as it is stored."""
 
     file: str  # its path, relative to `default_directory()` or absolute
-    shown: str
+    display_name: str
     record: Record | None
     snapshot: Snapshot
 
 
 def prepare(
     app: Connection,
-    library: Repository,
+    repository: Repository,
     snapshot: str,
     onto: Sequence[str],
     recovery_set: Path | None,
@@ -74,15 +74,22 @@ def prepare(
     accept = accepted_names(accept, (decryption.ACCEPT,))
     name = runs.new_id(planner.KIND, app.clock.wall())
     with cleared_after_error(name):
-        _refuse_if_cluster_answers(app, say)
+        _refuse_if_api_is_up(app, say)
         say("Verifying the snapshot and the recovery set")
-        identities = tuple(path.expanduser().absolute() for path in library.identities)
-        source = _read_snapshot(library, snapshot, name, identities)
-        file, recovery = _read_recovery_set(library, recovery_set, source, name, identities)
+        identities = tuple(path.expanduser().absolute() for path in repository.identities)
+        source = _read_snapshot(repository, snapshot, name, identities)
+        file, recovery = _read_recovery_set(repository, recovery_set, source, name, identities)
         members = _members(source, onto)
         control_planes = [
-            ControlPlane(m.name, m.name, m.peer, recovery.info.data, m.address, provider_id_for(recovery.info, m.name))
-            for m in members
+            ControlPlane(
+                name=member.name,
+                member=member.name,
+                peer=member.peer,
+                data=recovery.info.data,
+                address=member.address,
+                provider=provider_id_for(recovery.info, member.name),
+            )
+            for member in members
         ]
         _refuse_two_clusters(recovery, source.record)
         warnings = _warnings(source, recovery, members)
@@ -90,7 +97,7 @@ def prepare(
             warnings += (_OTHER_CA,)
         if decryption.ACCEPT not in accept:
             with _opened(default_directory() / source.file, source.record, identities) as path:
-                warnings += require_keys_in_set(recovery, path, trailer=library.trailer)
+                warnings += require_keys_in_set(recovery, path, trailer=repository.trailer)
         for member in members:  # raises if a file cannot be rewritten for this node
             recovery_archive.pack_for_node(recovery, member, members, "/tmp")  # noqa: S108
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider) for p in control_planes])
@@ -102,21 +109,21 @@ def prepare(
             set=file,
             snapshot=source.file,
             identities=tuple(str(path) for path in identities),
-            members=tuple((m.name, m.peer, m.address) for m in members),
+            members=tuple((member.name, member.peer, member.address) for member in members),
             size_bytes=source.snapshot.size_bytes,
         )
         token = f"rebuilt-{secrets.token_hex(8)}"
         data = RestoreMemberData.Params(
-            cluster=initial_cluster(control_planes), token=token, bump=RAISED, trailer=library.trailer
+            cluster=initial_cluster(control_planes), token=token, bump=RAISED, trailer=repository.trailer
         )
         plan = planner.rebuild(
-            control_planes, upload, data, snapshot=source.shown, revision=source.snapshot.revision + RAISED
+            control_planes, upload, data, snapshot=source.display_name, revision=source.snapshot.revision + RAISED
         )
-        summary = rebuild_summary(plan, source.shown, source.record, accepted=accept, now=app.clock.wall())
+        summary = rebuild_summary(plan, source.display_name, source.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(name, plan, warnings, summary)
 
 
-def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> None:
+def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
     say("Checking that the API is down")
     try:
         nodes = app.read_only.nodes()
@@ -134,10 +141,10 @@ def _refuse_if_cluster_answers(app: Connection, say: Callable[[str], None]) -> N
     )
 
 
-# ---- what is read here ------------------------------------------------------------------------------------------
+# ---- the snapshot and the recovery set --------------------------------------------------------------------------
 
 
-def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequence[Path]) -> _Source:
+def _read_snapshot(repository: Repository, wanted: str, name: str, identities: Sequence[Path]) -> _Source:
     """Verify the snapshot. Download it first if it is at a destination."""
     path = Path(wanted)
     if "/" in wanted or path.is_file():
@@ -145,24 +152,27 @@ def _read_snapshot(library: Repository, wanted: str, name: str, identities: Sequ
             raise BadUsage(
                 f"no such file: {wanted}", remedy=f"pass a file, or a name from `{suggest.orchestrator('etcd list')}`"
             )
-        record, stored, shown = read_record(path), path.absolute(), path.name
+        record = read_record(path)
+        stored = path.absolute()
+        display_name = path.name
         file = str(stored)
     else:
-        held = library.find(wanted)
-        if held.wrong:
+        found = repository.find(wanted)
+        if found.wrong:
             raise SnapshotInvalid(
-                f"{held.url}: {held.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+                f"{found.url}: {found.wrong}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
             )
-        record, shown = held.record, held.record.name
+        record = found.record
+        display_name = found.record.name
         file = f"{STAGING}/{name}{records.DATA}{record.data.file.partition(records.DATA)[2]}"
         stored = default_directory() / file
         stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        library.fetch(held.url, record.data, stored)
+        repository.fetch(found.url, record.data, stored)
     with _opened(stored, record, identities) as plain:
-        snapshot = examine(plain, trailer=library.trailer)
+        snapshot = examine(plain, trailer=repository.trailer)
     if record and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
-    return _Source(file, shown, record, snapshot)
+    return _Source(file, display_name, record, snapshot)
 
 
 @contextmanager
@@ -177,13 +187,13 @@ def _opened(stored: Path, record: Record | None, identities: Sequence[Path]) -> 
 
 
 def _read_recovery_set(
-    library: Repository, given: Path | None, source: _Source, name: str, identities: Sequence[Path]
+    repository: Repository, given: Path | None, source: _Source, name: str, identities: Sequence[Path]
 ) -> tuple[str, RecoverySet]:
     """Return the recovery set, and its file on this machine. Download it first if it is at a destination."""
     record = source.record
     if record and record.hosts:
         raise Refused(
-            f"--onto only rebuilds kubeadm's etcd, but {source.shown} is from a service or an external etcd",
+            f"--onto only rebuilds kubeadm's etcd, but {source.display_name} is from a service or an external etcd",
             remedy="set up the hosts with their old addresses, certificates and units; then restore without --onto",
         )
     if given is not None:
@@ -191,7 +201,7 @@ def _read_recovery_set(
         file = str(stored)
     elif record is None or record.recovery is None:
         raise BadUsage(
-            f"there is no recovery set next to {source.shown}",
+            f"there is no recovery set next to {source.display_name}",
             remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
         )
     elif Path(source.file).is_absolute():
@@ -200,7 +210,7 @@ def _read_recovery_set(
     else:
         file = f"{STAGING}/{name}{records.RECOVERY}.zst.age"
         stored = default_directory() / file
-        library.fetch(library.find(record.name).url, record.recovery, stored)
+        repository.fetch(repository.find(record.name).url, record.recovery, stored)
     if not stored.is_file():
         raise BadUsage(f"no such file: {stored}", remedy="pass the set with --recovery-set NAME.recovery.tar.zst.age")
     with decrypt_to_memory(stored, identities, recovery_archive.LIMIT_BYTES) as memory:
@@ -209,17 +219,15 @@ def _read_recovery_set(
 
 def _members(source: _Source, onto: Sequence[str]) -> tuple[NewMember, ...]:
     """Return the members to rebuild, with their names and addresses in the snapshot."""
-    known = {m.name: m for m in source.snapshot.members if m.peer_urls}
+    known = {member.name: member for member in source.snapshot.members if member.peer_urls}
     for name in onto:
         if name not in known:
             raise BadUsage(
                 f'invalid --onto "{name}": the snapshot has no etcd member with that name',
                 remedy=f"new machines need the old names: {', '.join(sorted(known))}",
             )
-    return tuple(
-        NewMember(m.name, m.peer_urls[0], urlsplit(m.peer_urls[0]).hostname or "")
-        for m in (known[name] for name in dict.fromkeys(onto))
-    )
+    peer_urls = {name: known[name].peer_urls[0] for name in onto}
+    return tuple(NewMember(name, url, urlsplit(url).hostname or "") for name, url in peer_urls.items())
 
 
 # ---- safety checks ----------------------------------------------------------------------------------------------
@@ -242,15 +250,15 @@ def _check_machines(
     app: Connection, recovery: RecoverySet, source: _Source, members: Sequence[NewMember], plan: str
 ) -> None:
     """Refuse if a machine is in use, or does not match the recovery set."""
-    data, reader = recovery.info.data, app.reader
+    data = recovery.info.data
+    reader = app.reader
     machines = run_all(
-        [m.name for m in members], lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data))
+        [member.name for member in members], lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data))
     )
-    problems = [
-        f"{m.name}: {problem}"
-        for m in members
-        for problem in machine_problems(machines[m.name], recovery.info, m, source.snapshot.storage)
-    ]
+    problems = []
+    for member in members:
+        found = machine_problems(machines[member.name], recovery.info, member, source.snapshot.storage)
+        problems += [f"{member.name}: {problem}" for problem in found]
     if problems:
         raise Refused(
             "\n".join(problems),
@@ -264,13 +272,13 @@ def _check_machines(
 
 
 def _warnings(source: _Source, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
-    names = {m.name for m in members}
+    names = {member.name for member in members}
     warnings = [f"all control plane nodes get the manifests and settings of {recovery.info.node}"]
     warnings += [
-        f"{m.name} is not rebuilt, but has a Node object: join it later, or run "
-        f"`{suggest.kubectl('delete node', m.name)}`"
-        for m in source.snapshot.members
-        if m.name not in names
+        f"{member.name} is not rebuilt, but has a Node object: join it later, or run "
+        f"`{suggest.kubectl('delete node', member.name)}`"
+        for member in source.snapshot.members
+        if member.name not in names
     ]
     if recovery.info.kubelet_config != KUBELET[0]:
         warnings.append(kubelet_unit_warning(recovery.info))
@@ -290,8 +298,8 @@ def describe_progress(app: Connection, plan: Plan) -> tuple[str, ...]:
         with suppress(OrchestratorError):
             host = parse_machine(step.node, app.reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
             done = (
-                ("files installed", host.placed),
-                ("etcd's data restored", host.member),
+                ("files installed", host.files_installed),
+                ("etcd's data restored", host.has_member_dir),
                 ("kubelet running", host.kubelet_runs),
             )
             parts = [text for text, is_done in done if is_done] + [f"{name} running" for name in host.processes]

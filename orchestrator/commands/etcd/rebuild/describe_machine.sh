@@ -1,5 +1,5 @@
 # $1 the plan's name; $2 etcd's data directory
-. ./commands/etcd/rebuild/places.sh
+. ./commands/etcd/rebuild/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
 . ./maintenance/components/occupied.sh
@@ -20,7 +20,7 @@ for other in "$state"/rebuilt-*; do
   case $other in *.new | *.gone) continue ;; esac
   [ ! -e "$other/own" ] || [ -e "$other/ended" ] || [ "$other" = "$mark" ] || echo "${other#*/rebuilt-}"
 done | body
-for name in $programs; do
+for name in $components; do
   for pid in $(pids_of "$name"); do heading process "$name" "$pid"; done
 done
 if [ -e "$mark/own" ]; then heading own; else occupied "$data" | while read -r file; do heading occupied "$file"; done; fi

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+import msgspec
+
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Skew, kubelet_skew, parse
 from orchestrator.maintenance.backups.recovery_set import NewMember, RecoverySetInfo
+from orchestrator.maintenance.components.static_pod_steps import manifest_names
 from orchestrator.shell import script
 
 #: The state of a machine, and a rebuild's progress on it. Arguments: the plan's name and etcd's data directory.
@@ -34,25 +37,22 @@ class MachineState(StepFacts, frozen=True):
     processes: tuple[str, ...]  # running control plane components
     manifests: tuple[str, ...]  # static pods in the kubelet's directory
     aside: tuple[str, ...]  # this plan's static pods, next to that directory
-    own: bool  # this plan has begun there
-    set: bool  # this plan has uploaded the recovery set
-    snapshot: bool  # this plan has uploaded the snapshot
-    placed: bool  # this plan has installed the files
-    member: bool  # etcd's data directory contains a member
-    ended: bool  # this plan has finished there
+    claimed: bool = msgspec.field(name="own")  # this plan has begun there
+    has_recovery_set: bool = msgspec.field(name="set")  # this plan has uploaded the recovery set
+    has_snapshot: bool = msgspec.field(name="snapshot")  # this plan has uploaded the snapshot
+    files_installed: bool = msgspec.field(name="placed")  # this plan has installed the files
+    has_member_dir: bool = msgspec.field(name="member")  # etcd's data directory contains a member
+    finished: bool = msgspec.field(name="ended")  # this plan has finished there
     kubelet_runs: bool
     others: tuple[str, ...]  # other rebuilds that started here and did not finish
 
 
-def parse_machine(node: str, answer: str) -> MachineState:
-    parts = sections(answer)
+def parse_machine(node: str, output: str) -> MachineState:
+    parts = sections(output)
     if "end" not in parts:
         raise FactUnreadable(f"{node}: the output is incomplete", remedy=f"check {node}, then try again")
 
     text = parts.text
-
-    def pods(name: str) -> tuple[str, ...]:
-        return tuple(sorted(w.removeprefix("./").removesuffix(".yaml") for w in text(name).split()))
 
     return MachineState(
         name=text("name").lower(),
@@ -63,9 +63,14 @@ def parse_machine(node: str, answer: str) -> MachineState:
         kubectl=bool(text("kubectl")),
         occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
         processes=tuple(sorted({section.words[0] for section in parts.get("process", ())})),
-        manifests=pods("manifests"),
-        aside=pods("aside"),
-        **{name: name in parts for name in ("own", "set", "snapshot", "placed", "member", "ended")},
+        manifests=tuple(manifest_names(text("manifests"))),
+        aside=tuple(manifest_names(text("aside"))),
+        claimed="own" in parts,
+        has_recovery_set="set" in parts,
+        has_snapshot="snapshot" in parts,
+        files_installed="placed" in parts,
+        has_member_dir="member" in parts,
+        finished="ended" in parts,
         kubelet_runs=text("service") == "active",
         others=tuple(text("others").split()),
     )
@@ -85,9 +90,11 @@ def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember,
 
 
 def _version_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
-    server, etcd = info.manifests["kube-apiserver"], info.manifests["etcd"].version
+    server = info.manifests["kube-apiserver"]
+    etcd = info.manifests["etcd"].version
     wanted = server.version
-    kubeadm, stored = parse(host.kubeadm), parse(storage or "3.5.0")
+    kubeadm = parse(host.kubeadm)
+    stored = parse(storage or "3.5.0")
     if wanted is None:
         yield f"cannot determine the version of the recovery set's API server, {server.image}"
         return
@@ -116,8 +123,8 @@ class KubeletHeartbeat:
     why: str  # the message of that condition
 
 
-def parse_heartbeats(answer: str) -> tuple[KubeletHeartbeat, ...] | None:
-    parts = sections(answer)
+def parse_heartbeats(output: str) -> tuple[KubeletHeartbeat, ...] | None:
+    parts = sections(output)
     if "end" not in parts:
         return None
     ages = {lease.words[0]: int(lease.words[1]) for lease in parts.get("lease", ()) if lease.words[1:]}

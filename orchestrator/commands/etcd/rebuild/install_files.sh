@@ -10,38 +10,38 @@
 set -eu; umask 077
 use_rebuild "$1" "$2"; shift 2
 require_own "$mark"
-at_exit 'rm -rf -- "$here/files/host"'
+at_exit 'rm -rf -- "$work_dir/files/host"'
 systemctl stop kubelet 2> /dev/null || true
-made() {
+make_directory() {
   [ ! -d "$1" ] || return 0
-  made "$(dirname -- "$1")"
+  make_directory "$(dirname -- "$1")"
   case $1 in
     /etc/kubernetes | /etc/kubernetes/pki | /etc/kubernetes/pki/etcd | "$pods" | /var/lib) mode=755 ;;
     *) mode=700 ;;
   esac
   echo "$1" >> "$mark/directories"; mkdir -m "$mode" -- "$1"
 }
-rm -rf -- "$here/files"; mkdir -m 700 "$here/files"
-tar --extract --file="$here/set.tar" --directory="$here/files" --same-owner --same-permissions --numeric-owner
-cd "$here/files/host" || exit
-find . -type f | sed 's/^\.//' > "$here/files/list"
+rm -rf -- "$work_dir/files"; mkdir -m 700 "$work_dir/files"
+tar --extract --file="$work_dir/set.tar" --directory="$work_dir/files" --same-owner --same-permissions --numeric-owner
+cd "$work_dir/files/host" || exit
+find . -type f | sed 's/^\.//' > "$work_dir/files/list"
 while read -r file; do
   if ! grep -qxF -e "$file" "$mark/files"; then
     if [ -e "$file" ]; then mkdir -p -- "$mark/before${file%/*}"; cp -a -- "$file" "$mark/before$file"; fi
     echo "$file" >> "$mark/files"; sync -d -- "$mark/files"
   fi
-  made "${file%/*}"
+  make_directory "${file%/*}"
   cp -a -- ".$file" "$file.orchestrator"; mv -f -- "$file.orchestrator" "$file"
-done < "$here/files/list"
-made "$pods"
+done < "$work_dir/files/list"
+make_directory "$pods"
 rm -f -- /etc/kubernetes/*.conf "$@"
 (umask 022; kubeadm init phase certs all --config="$config" && kubeadm init phase kubeconfig all --config="$config") >&2
 if command -v ctr > /dev/null; then
-  ctr --namespace k8s.io images ls -q > "$here/files/images"
+  ctr --namespace k8s.io images ls -q > "$work_dir/files/images"
   for image in $(for file in "$aside"/*.yaml; do document_fields "$file" '{..image} '; done); do
-    grep -qxF -e "$image" "$here/files/images" || { kubeadm config images pull --config="$config" >&2; break; }
+    grep -qxF -e "$image" "$work_dir/files/images" || { kubeadm config images pull --config="$config" >&2; break; }
   done
 fi
 ! command -v restorecon > /dev/null || restorecon -R /etc/kubernetes /var/lib/kubelet
 flush_installed; : > "$mark/placed"
-rm -f -- "$here/set.tar"
+rm -f -- "$work_dir/set.tar"

@@ -10,7 +10,7 @@ nodes=$(api get nodes -o "jsonpath={range .items[*]}{.metadata.name} $ready{\"\\
 leases=$(api -n kube-node-lease get leases \
   -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.renewTime}{"\n"}{end}' 2> /dev/null) || exit 0
 now=$(date +%s)
-echo "$nodes" | while read -r name is why; do heading node "$name" "$is"; echo "$why" | body; done
+echo "$nodes" | while read -r name status message; do heading node "$name" "$status"; echo "$message" | body; done
 echo "$leases" | while read -r name time; do
   [ -z "$time" ] || heading lease "$name" "$((now - $(date -d "$time" +%s)))"
 done

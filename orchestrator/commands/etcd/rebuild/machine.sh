@@ -1,5 +1,5 @@
 # What the scripts that change a machine in a rebuild share.
-. ./commands/etcd/rebuild/places.sh
+. ./commands/etcd/rebuild/paths.sh
 . ./cluster/facts/processes.sh
 # Flush each file system that the rebuild has written to. A plain `sync` would also wait for network file systems.
 flush_installed() (

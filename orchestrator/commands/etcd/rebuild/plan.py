@@ -45,9 +45,7 @@ def rebuild(
     build.wave(*(prepare(control_plane.name) for control_plane in control_planes))
     build.start_all(revision)
     build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
-    build.on_first(
-        steps.WaitForNodes.Params(expected_nodes=tuple(control_plane.name for control_plane in control_planes)), NODES_S
-    )
+    build.on_first(steps.WaitForNodes.Params(expected_nodes=build.members), NODES_S)
     build.clean_up()
     return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
@@ -58,9 +56,17 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     if not any(step.id in history for step in uploads):
         return Plan("release", f"release {run}", ())
     first = uploads[0].params
-    control_planes = tuple(
-        ControlPlane(s.node, "", "", s.params.data, s.params.address, s.params.provider) for s in uploads
-    )
+    control_planes = [
+        ControlPlane(
+            name=step.node,
+            member="",
+            peer="",
+            data=step.params.data,
+            address=step.params.address,
+            provider=step.params.provider,
+        )
+        for step in uploads
+    ]
     build = ControlPlaneBuilder(first.plan, control_planes, of_run=run)
     started = any(step.id in history for step in plan.steps_of(StartStaticPods.Params))
     removal = steps.UndoRebuild.Params(keep=started, cluster_name=first.cluster_name)

@@ -16,14 +16,14 @@ require_etcd_data "$data"
 # shellcheck disable=SC2174  # the mode is for the data directory's parent only
 mkdir -p -m 755 -- "$(dirname -- "$data")"
 at_exit unmount_images
-find_restore_tool "$(manifest_value etcd image)" "$here/files/tools"
+find_restore_tool "$(manifest_value etcd image)" "$work_dir/files/tools"
 require_restore_tool
-restore_snapshot "$restore_tool" "$stage" "$here/snapshot.db" "$@"
-! command -v restorecon > /dev/null || restorecon -R "$stage"
-sync -f -- "$stage"
-if mountpoint -q "$data"; then mv -- "$stage/member" "$data/member"; rm -rf -- "$stage"; else
+restore_snapshot "$restore_tool" "$staged_data" "$work_dir/snapshot.db" "$@"
+! command -v restorecon > /dev/null || restorecon -R "$staged_data"
+sync -f -- "$staged_data"
+if mountpoint -q "$data"; then mv -- "$staged_data/member" "$data/member"; rm -rf -- "$staged_data"; else
   [ ! -d "$data" ] || rmdir -- "$data"
-  mv -- "$stage" "$data"
+  mv -- "$staged_data" "$data"
 fi
 chmod 700 "$data"; sync -f -- "$data"
-rm -f -- "$here/snapshot.db"
+rm -f -- "$work_dir/snapshot.db"

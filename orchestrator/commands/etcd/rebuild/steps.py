@@ -50,7 +50,7 @@ class MachineStep(ScriptStep):
     def probe(self, reader: ClusterReader, step: Step[Any]) -> MachineState:
         return parse_machine(step.node, reader.ask(step.node, REBUILD, step.params.plan, step.params.data))
 
-    def places(self, params: Any) -> Arguments:
+    def common_arguments(self, params: Any) -> Arguments:
         return {"plan": params.plan, "data": params.data}
 
 
@@ -79,8 +79,10 @@ class BringFiles(MachineStep):
         self._mutex = threading.Lock()
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
-        if facts.own:
-            complete = (facts.set or facts.placed) and (facts.snapshot or facts.member)
+        if facts.claimed:
+            complete = (facts.has_recovery_set or facts.files_installed) and (
+                facts.has_snapshot or facts.has_member_dir
+            )
             return Done("sent") if complete else Needed("send the recovery set and the snapshot")
         used = [*facts.occupied, *(f"a running {name}" for name in facts.processes)]
         if used:
@@ -91,26 +93,28 @@ class BringFiles(MachineStep):
         return Needed("send the recovery set and the snapshot to a fresh machine")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MachineState, run: StepContext) -> None:
-        p, directory = step.params, f"{STATE}/{step.params.plan}"
+        params = step.params
+        directory = f"{STATE}/{step.params.plan}"
         super().apply(writer, step, facts, run)
-        if not (facts.set or facts.placed):
-            members = [NewMember(*member) for member in p.members]
-            own = next(m for m in members if m.name == p.name)
-            manifests = f"/etc/kubernetes/orchestrator-{p.plan}"
-            packed = recovery_archive.pack_for_node(self._set(writer, step), own, members, manifests)
+        if not (facts.has_recovery_set or facts.files_installed):
+            members = [NewMember(*member) for member in params.members]
+            own = next(m for m in members if m.name == params.name)
+            manifests = f"/etc/kubernetes/orchestrator-{params.plan}"
+            packed = recovery_archive.pack_for_node(self._recovery_set(writer, step), own, members, manifests)
             run.guard()
             host = writer.host(step.node)
             host.write(f"{directory}/set.tar", packed, mode=0o600, owner="root:root", timeout_s=SEND_S)
-        if not (facts.snapshot or facts.member):
+        if not (facts.has_snapshot or facts.has_member_dir):
             path = self._snapshot(writer, step)
             run.guard()
             host = writer.host(step.node)
             host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
         drop_cached_facts(writer, step.node)
 
-    def _set(self, writer: ClusterWriter, step: Step[Params]) -> RecoverySet:
+    def _recovery_set(self, writer: ClusterWriter, step: Step[Params]) -> RecoverySet:
         """Return the recovery set. A process decrypts it once."""
-        name, identities = step.params.set, [Path(path) for path in step.params.identities]
+        name = step.params.set
+        identities = [Path(path) for path in step.params.identities]
         with self._mutex:
             if name not in self._sets:
                 limit = recovery_archive.LIMIT_BYTES
@@ -120,7 +124,8 @@ class BringFiles(MachineStep):
 
     def _snapshot(self, writer: ClusterWriter, step: Step[Params]) -> Path:
         """Return the stored file if it is plain, else a decrypted copy in memory that lasts as long as the process."""
-        name, identities = step.params.snapshot, [Path(path) for path in step.params.identities]
+        name = step.params.snapshot
+        identities = [Path(path) for path in step.params.identities]
         stored = _local_file(writer, name)
         if is_plain(stored):
             return stored
@@ -154,7 +159,7 @@ class PlaceFiles(MachineStep):
         """No parameters."""
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
-        return Done("installed") if facts.placed else Needed("also creates new certificates and kubeconfigs")
+        return Done("installed") if facts.files_installed else Needed("also creates new certificates and kubeconfigs")
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
         return {"signed": SIGNED}
@@ -172,7 +177,9 @@ class RestoreMemberData(MachineStep):
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when there is data, because the machine had none before."""
-        return Done("restored") if facts.own and facts.member else Needed(f"restore into {step.params.data}")
+        return (
+            Done("restored") if facts.claimed and facts.has_member_dir else Needed(f"restore into {step.params.data}")
+        )
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
         return step.params.arguments
@@ -190,7 +197,7 @@ class StartKubelet(MachineStep):
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when its service is active: it was stopped before its settings were installed."""
-        return Done("running") if facts.placed and facts.kubelet_runs else Needed("start the kubelet")
+        return Done("running") if facts.files_installed and facts.kubelet_runs else Needed("start the kubelet")
 
 
 class FinishRebuild(MachineStep):
@@ -204,7 +211,7 @@ class FinishRebuild(MachineStep):
         """No parameters."""
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
-        return Done("enabled") if facts.ended else Needed("switch to the certificate that the kubelet renews")
+        return Done("enabled") if facts.finished else Needed("switch to the certificate that the kubelet renews")
 
 
 class UndoRebuild(MachineStep):
@@ -218,7 +225,7 @@ class UndoRebuild(MachineStep):
         keep: bool  # etcd ran on the data, so it is moved aside
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
-        if not facts.own:
+        if not facts.claimed:
             return Done("nothing is left to remove")
         kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
         return Needed(f"remove what the rebuild installed{kept}")
@@ -237,10 +244,10 @@ class WaitForNodes(Wait):
         expected_nodes: tuple[str, ...] = msgspec.field(name="planes")  # the names of the control plane nodes
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        wrong: list[str]  # what is wrong with the control plane nodes
-        silent: list[str]  # the workers without a heartbeat
-        heard: int  # the number of kubelets with one
-        gave_up: bool = False  # the silent workers have had their time
+        problems: list[str] = msgspec.field(name="wrong")  # what is wrong with the control plane nodes
+        unresponsive: list[str] = msgspec.field(name="silent")  # the workers without a heartbeat
+        running_kubelets: int = msgspec.field(name="heard")  # the number of kubelets with a heartbeat
+        gave_up: bool = False  # they have been waited for long enough
 
     def describe(self, step: Step[Any]) -> str:
         return "including those of surviving workers"
@@ -252,46 +259,56 @@ class WaitForNodes(Wait):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
         if heartbeats is None:
-            return self.Facts(wrong=["the API server does not list nodes yet"], silent=[], heard=0)
+            return self.Facts(problems=["the API server does not list nodes yet"], unresponsive=[], running_kubelets=0)
         expected_nodes = step.params.expected_nodes
         # Restored Node objects show as Ready, so each kubelet has to renew its lease.
-        silent = [h.name for h in heartbeats if h.age_s is None or h.age_s > HEARTBEAT_S]
-        wrong = [f"{name} has no Node object" for name in expected_nodes if name not in {h.name for h in heartbeats}]
-        wrong += [f"no heartbeat from {name} yet" for name in silent if name in expected_nodes]
-        wrong += [
-            f"{h.name} is not Ready: {h.why}"
-            for h in heartbeats
-            if h.name in expected_nodes and h.name not in silent and not h.ready
+        unresponsive = [kubelet.name for kubelet in heartbeats if kubelet.age_s is None or kubelet.age_s > HEARTBEAT_S]
+        problems = [
+            f"{name} has no Node object"
+            for name in expected_nodes
+            if name not in {kubelet.name for kubelet in heartbeats}
         ]
-        workers = [name for name in silent if name not in expected_nodes]
+        problems += [f"no heartbeat from {name} yet" for name in unresponsive if name in expected_nodes]
+        problems += [
+            f"{kubelet.name} is not Ready: {kubelet.why}"
+            for kubelet in heartbeats
+            if kubelet.name in expected_nodes and kubelet.name not in unresponsive and not kubelet.ready
+        ]
+        workers = [name for name in unresponsive if name not in expected_nodes]
         return self.Facts(
-            wrong=wrong, silent=workers, heard=len(heartbeats) - len(silent), gave_up=step.id in self._waited
+            problems=problems,
+            unresponsive=workers,
+            running_kubelets=len(heartbeats) - len(unresponsive),
+            gave_up=step.id in self._waited,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not history.has_started:
             return Needed(self.describe(step))
-        if facts.wrong:
-            return Needed("; ".join(facts.wrong), again=True)
-        if facts.silent and not facts.gave_up:
-            return Needed(f"no heartbeat from {', '.join(facts.silent)} yet", again=True)
-        return Done(_without_heartbeat(facts.silent) or f"{facts.heard} kubelets are running")
+        if facts.problems:
+            return Needed("; ".join(facts.problems), again=True)
+        if facts.unresponsive and not facts.gave_up:
+            return Needed(f"no heartbeat from {', '.join(facts.unresponsive)} yet", again=True)
+        return Done(_without_heartbeat(facts.unresponsive) or f"{facts.running_kubelets} kubelets are running")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        start, silent = self.clock.now(), facts.silent
-        if facts.wrong or not silent:
+        """Give the workers `WORKERS_S` to reconnect, then warn about the missing ones. This changes nothing."""
+        start = self.clock.now()
+        unresponsive = facts.unresponsive
+        if facts.problems or not unresponsive:
             return
-        while silent and self.clock.now() - start < WORKERS_S:
+        while unresponsive and self.clock.now() - start < WORKERS_S:
             run.guard()
             self.clock.sleep(PAUSE_S)
             drop_cached_facts(writer, step.node)
-            silent = self.probe(writer, step).silent
+            unresponsive = self.probe(writer, step).unresponsive
         self._waited.add(step.id)
-        if silent:
-            run.emit("rebuild.silent", level="warning", why=_without_heartbeat(silent))
+        if unresponsive:
+            run.emit("rebuild.silent", level="warning", why=_without_heartbeat(unresponsive))
 
 
-def _without_heartbeat(silent: Sequence[str]) -> str:
-    if not silent:
+def _without_heartbeat(unresponsive: Sequence[str]) -> str:
+    if not unresponsive:
         return ""
-    return f"no heartbeat from {', '.join(silent)}; if permanently gone, run: {suggest.kubectl('delete node', *silent)}"
+    delete = suggest.kubectl("delete node", *unresponsive)
+    return f"no heartbeat from {', '.join(unresponsive)}; if permanently gone, run: {delete}"

@@ -1,19 +1,19 @@
-# $1 whether etcd ran on the data, which is then kept: yes or no
+# `keep` says whether etcd ran on the data, which is then kept: yes or no
 # `kubeadm reset` removes containers, mounts and its files. It must not look for etcd, which is gone. Files that were
 # there before are put back. The mark is removed last, so that a killed script starts over.
 # Parameters: plan data keep
 . ./commands/etcd/rebuild/machine.sh
 . ./maintenance/components/stop.sh
 set -eu; umask 077
-data_path=$2
+data_path=$2 keep=$3
 use_rebuild "$1" "$2"; shift 2
 require_own "$mark"
 systemctl stop kubelet 2> /dev/null || true
-await_stop pod "$programs" 0
-if [ "$1" = yes ] && [ -e "$data/member" ] && [ ! -e "$kept/member" ]; then
-  mkdir -p -- "$kept"; mv -- "$data/member" "$kept/member"
+await_stop pod "$components" 0
+if [ "$keep" = yes ] && [ -e "$data/member" ] && [ ! -e "$kept_data/member" ]; then
+  mkdir -p -- "$kept_data"; mv -- "$data/member" "$kept_data/member"
 fi
-rm -rf -- "$stage" "$data/member"
+rm -rf -- "$staged_data" "$data/member"
 [ -L "$data_path" ] || mountpoint -q "$data" || rmdir -- "$data" 2> /dev/null || true
 kubeadm reset --force --skip-phases=preflight,remove-etcd-member >&2
 while read -r file; do

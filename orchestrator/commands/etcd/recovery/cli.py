@@ -47,7 +47,8 @@ from orchestrator.text import elapsed
 
 #: The part of a hint from the first clause that mentions `resume`.
 _RESUME = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b.*", re.DOTALL)
-_REBUILD, _ADVANCED = "Rebuild on new machines", "Advanced"
+_REBUILD = "Rebuild on new machines"
+_ADVANCED = "Advanced"
 
 
 class DataDirMode(StrEnum):
@@ -156,7 +157,7 @@ def restore(
         raise BadUsage(
             "--data-dir needs --data-dir-mode new-path", remedy="add that flag", with_flags=["--data-dir-mode new-path"]
         )
-    library = Repository(app, source or (), identities=identity or (), trailer=trailer)
+    repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
     if onto or recovery_set:
         if not onto:
             raise BadUsage("--recovery-set needs --onto", remedy="add --onto NODE for each new machine")
@@ -165,7 +166,7 @@ def restore(
                 "--onto cannot be combined with --skip-node",
                 remedy="remove --skip-node: only the nodes that you pass with --onto are rebuilt",
             )
-        rebuild = rebuilds.prepare(app, library, snapshot, onto, recovery_set, say, accept=accept or ())
+        rebuild = rebuilds.prepare(app, repository, snapshot, onto, recovery_set, say, accept=accept or ())
         _rebuild(app, rebuild, common.output)
         return
     options = RestoreOptions(
@@ -174,7 +175,7 @@ def restore(
         accept=tuple(accept or ()),
         target=(data_dir or NEW_PATH) if mode is DataDirMode.NEW_PATH else "",
     )
-    prepared = restores.prepare(app, library, options, say, drill=common.dry_run is DryRunChoice.NONE)
+    prepared = restores.prepare(app, repository, options, say, drill=common.dry_run is DryRunChoice.NONE)
     _announce(app, prepared)
     outcome = perform.run_plan_or_clean_up(
         app,
@@ -322,10 +323,7 @@ def replace_member(
         _delete_old_data(app, confirm, common.output, kinds=[member_planner.KIND])
         return
     prepared = replacements.prepare(app, node.removeprefix("node/").removeprefix("nodes/"), tuple(accept or ()), say)
-    for warning in prepared.warnings:
-        warn(f"warning: {warning}")
-    if common.dry_run is not DryRunChoice.NONE:  # a dry run asks for no confirmation, which would show the summary
-        say(prepared.summary_for(app.cluster_label))
+    _announce(app, prepared)
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     code = _wait_for_pods(app, outcome) if outcome.run else 0
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
@@ -343,7 +341,7 @@ def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[d
 def _wait_for_pods(app: App, outcome: RunOutcome) -> int:
     """Wait for the pods on the node of a replaced member, and return the exit code."""
     missing = replacements.settle(app, outcome.plan, discard if app.settings.quiet else say)
-    if not missing:
+    if missing is None:
         return 0
     warn(f"error: the member was replaced, but {missing}")
     warn(f"hint: to see why: {suggest.orchestrator('status')}")

@@ -26,7 +26,7 @@ from orchestrator.errors import ApiError, BadUsage, Refused
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.components.static_pod_steps import SERVERS, parse_static_pods, query_words
+from orchestrator.maintenance.components.static_pod_steps import SERVERS, parse_static_pods, query_args
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService, refuse_foreign_data, refuse_services
@@ -45,7 +45,8 @@ from orchestrator.maintenance.etcd.status import hashes, read_hosts
 from orchestrator.maintenance.findings import refuse_unaccepted
 from orchestrator.text import size
 
-HEALTHY, NO_SPARE = "healthy-member", "no-spare"
+HEALTHY = "healthy-member"
+NO_SPARE = "no-spare"
 ACCEPTABLE = (HEALTHY, NO_SPARE, preflight.ACCEPT)
 #: The size of etcd's empty write-ahead log: two files of 64 MB.
 _LOG_BYTES = 134_217_728
@@ -72,11 +73,11 @@ class ClusterState:
     own: tuple[Member, ...]  # members that are listed as the node's
 
     @property
-    def ids(self) -> tuple[str, ...]:
+    def own_ids(self) -> tuple[str, ...]:
         return tuple(f"{m.id:x}" for m in self.own)
 
     @property
-    def living(self) -> tuple[str, ...]:
+    def responding_nodes(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
         return tuple(name for name, host in self.hosts.items() if host.status and host.health != STRAY)
 
@@ -93,7 +94,7 @@ class ClusterState:
 
     @property
     def others(self) -> tuple[MemberStatus, ...]:
-        return tuple(s for s in self.facts.statuses if f"{s.id:x}" not in self.ids)
+        return tuple(s for s in self.facts.statuses if f"{s.id:x}" not in self.own_ids)
 
 
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
@@ -121,7 +122,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     _check_others(state, accept)
     _refuse_different_keys(reader, state)
     status = _status(state)
-    joined = bool(status and status.learner and len(state.own) == 1 and state.own[0].started)  # only to be promoted
+    # A learner that has already started only needs promoting.
+    joined = bool(status and status.learner and len(state.own) == 1 and state.own[0].started)
     if not joined:
         _refuse_needless(reader, state, accept)
         _check_host(state)
@@ -131,8 +133,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         data=_data_directory(state.host),
         member=state.host.name,
         peers=state.host.peer_urls,
-        others=state.living,
-        old=() if joined else state.ids,
+        others=state.responding_nodes,
+        old=() if joined else state.own_ids,
         # Behind a load balancer, requests may go to a stray's API server, which does not have the Lease.
         without_api=bool(state.facts.alarms) or state.is_stray,
         units=state.host.unit_words,
@@ -142,7 +144,9 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         with contextlib.suppress(ApiError):  # no other run can continue without the API either
             app.check_not_locked()
     # An API server does not respond if its only member is lost as well.
-    servers = tuple(n for n, h in hosts.items() if h.servers and (n in (node, *state.living) or not _depends(h)))
+    with_member = (node, *state.responding_nodes)
+    api_hosts = [name for name in hosts if hosts[name].servers]
+    servers = tuple(name for name in api_hosts if name in with_member or not _uses_only_own_member(hosts[name]))
     if preflight.ACCEPT not in accept:
         checked = {name: hosts[name] for name in (node, *servers)}
         members = len(state.hosts) + 1
@@ -165,13 +169,13 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     return PreparedPlan(name, plan, warnings, summary(plan, accept, exposed))
 
 
-def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str:
-    """After a replacement that restarted an API server, wait for its node's pods. Return what is missing, or ""."""
+def settle(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
+    """After a replacement that restarted an API server, wait for its node's pods. Return what is still missing."""
     restarted = [step.node for step in plan.steps_of(StartMember.Params) if SERVERS[0] in step.params.names]
-    return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else ""
+    return wait_for_pods(app.read_only, restarted[0], app.clock, say) if restarted else None
 
 
-def _depends(host: EtcdHost) -> bool:
+def _uses_only_own_member(host: EtcdHost) -> bool:
     """Return whether the host's API server uses only the host's own member."""
     return bool(host.how and host.servers) and "," not in host.servers
 
@@ -180,7 +184,7 @@ def _dependent_servers(host: EtcdHost) -> tuple[str, ...]:
     """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
     down = SERVERS[0] in host.units and host.kubernetes is None
-    if not _depends(host) and not down:
+    if not _uses_only_own_member(host) and not down:
         return ()
     if host.loose:
         raise Refused(
@@ -258,9 +262,9 @@ def _read_state(
     gone = {m.name for m in facts.members if m.started and m.id not in facts.answered}
     # An unreachable host cannot report the name of its member, so every responding member must have a known host.
     urls = {url for other in (host, *hosts.values()) for url in other.peer_urls}
-    complete = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.answered)
+    all_hosts_known = services and all(urls & set(m.peer_urls) for m in facts.members if m.id in facts.answered)
     for name, error in failed.items():
-        if name not in gone and not complete:
+        if name not in gone and not all_hosts_known:
             raise Refused(
                 f"{name} is unreachable: {error}",
                 remedy="the hosts of all working members must be reachable: "
@@ -273,7 +277,8 @@ def _read_state(
         )
     # A control plane node whose member was removed, and not yet replaced, does not count.
     hosts = {name: h for name, h in hosts.items() if membership.members_of_node(facts.members, h.name, h.peer_urls)}
-    return ClusterState(node, host, hosts, facts, membership.members_of_node(facts.members, host.name, host.peer_urls))
+    own = membership.members_of_node(facts.members, host.name, host.peer_urls)
+    return ClusterState(node=node, host=host, hosts=hosts, facts=facts, own=own)
 
 
 def _data_directory(host: EtcdHost) -> str:
@@ -292,7 +297,7 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
                     f"{state.node} and {name}",
                 )
     facts = state.facts
-    unhealthy = membership.unhealthy_members(facts, state.ids)
+    unhealthy = membership.unhealthy_members(facts, state.own_ids)
     if unhealthy:
         raise Refused(
             f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
@@ -302,7 +307,7 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
         if alarm.startswith(NOSPACE):
             raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
-        if alarm.rpartition(" ")[2] not in ("0", *state.ids):
+        if alarm.rpartition(" ")[2] not in ("0", *state.own_ids):
             raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
     voters = len(facts.members) - len(state.own)
     if not membership.tolerates_new_member(voters) and NO_SPARE not in accept:
@@ -315,11 +320,11 @@ def _check_others(state: ClusterState, accept: Sequence[str]) -> None:
 
 def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
     """Refuse unless the others have the same keys: the new member copies them from one of the others."""
-    known = hashes(reader, state.living, min(s.revision for s in state.others))
+    known = hashes(reader, state.responding_nodes, min(s.revision for s in state.others))
     answered = {name: each for name, each in known.items() if each}
-    if silent := [name for name in known if name not in answered]:
+    if without_hash := [name for name in known if name not in answered]:
         raise Refused(
-            f"cannot compare the keys of the other members: no hash from {', '.join(silent)}",
+            f"cannot compare the keys of the other members: no hash from {', '.join(without_hash)}",
             remedy=f"try again; if this persists, check the members: {suggest.orchestrator('etcd status')}",
         )
     if keys_differ(answered.values()):
@@ -334,7 +339,7 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
 def _status(state: ClusterState) -> MemberStatus | None:
     """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
     status = state.host.status
-    ours = status and f"{status.id:x}" in state.ids and status.cluster in {s.cluster for s in state.others}
+    ours = status and f"{status.id:x}" in state.own_ids and status.cluster in {s.cluster for s in state.others}
     return status if ours else None
 
 
@@ -348,7 +353,7 @@ def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequenc
     revision = min(s.revision for s in (*state.others, status))
     if unhealthy:
         return
-    known = hashes(reader, (state.node, *state.living), revision)
+    known = hashes(reader, (state.node, *state.responding_nodes), revision)
     if keys_differ(filter(None, known.values())):
         return
     keys = "has the same keys as the others" if all(known.values()) else "its keys could not be compared"
@@ -360,7 +365,8 @@ def _refuse_needless(reader: ClusterReader, state: ClusterState, accept: Sequenc
 
 
 def _check_host(state: ClusterState) -> None:
-    node, host = state.node, state.host
+    node = state.node
+    host = state.host
     text = host.manifest.text if host.manifest else ""
     if host.flags.get("wal-dir") or "--wal-dir" in text:
         raise Refused(f"{node}: etcd has a separate --wal-dir", remedy="replace the member by hand")
@@ -373,14 +379,16 @@ def _check_host(state: ClusterState) -> None:
         _check_service(host, host.service)
     else:
         membership.manifest_for_join(text, node)  # refuses now if it cannot edit the manifest
-    program = host.manifest.version if host.manifest else host.program
+    version = host.manifest.version if host.manifest else host.program
     for storage in [parse(s.storage_version or "3.5.0") for s in state.others]:
-        if storage and program and program.line < storage.line:
-            where, remedy = "its manifest", f"in etcd.yaml on {node}, use the same image as the other members"
+        if storage and version and version.line < storage.line:
+            where = "its manifest"
+            remedy = f"in etcd.yaml on {node}, use the same image as the other members"
             if host.service:
-                where, remedy = host.service.home, f"install the version of the other members on {node}"
+                where = host.service.home
+                remedy = f"install the version of the other members on {node}"
             raise Refused(
-                f"{node}: etcd {program} in {where} cannot read the other members' data ({storage})", remedy=remedy
+                f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )
     needed = 2 * max(s.db_size_bytes for s in state.others) + _LOG_BYTES
     if host.place and host.place.disk.free_bytes < needed:
@@ -400,7 +408,9 @@ def _check_service(host: EtcdHost, service: EtcdService) -> None:
             "ETCD_INITIAL_CLUSTER_STATE",
         )
     # Source: etcd, `ErrConflictBootstrapFlags`.
-    for name in (n for n in ("discovery", "discovery-srv") if host.flags.get(n)):
+    for name in ("discovery", "discovery-srv"):
+        if not host.flags.get(name):
+            continue
         raise Refused(
             f"{host.node}: etcd has --{name}, which cannot be combined with a list of members",
             remedy=f"remove that setting on {host.node}; `systemctl cat {service.unit}` shows the unit's files",
@@ -408,10 +418,10 @@ def _check_service(host: EtcdHost, service: EtcdService) -> None:
 
 
 def _refuse_missing_files(reader: ClusterReader, node: str, member: MemberParams, stops: Sequence[str]) -> None:
-    answer = sections(reader.ask(node, MEMBER_HOST, *query_words(member)))
-    if stops and SERVERS[0] not in parse_static_pods(answer).manifests:
+    output = sections(reader.ask(node, MEMBER_HOST, *query_args(member)))
+    if stops and SERVERS[0] not in parse_static_pods(output).manifests:
         raise Refused(f"{node} has no {SERVERS[0]}.yaml", remedy=_moved_manifest_hint(node))
-    missing = [section.words[0] for section in answer.get("lacks", ())]
+    missing = [section.words[0] for section in output.get("lacks", ())]
     if missing:
         raise Refused(
             f"missing on {node}: {', '.join(missing)}",
@@ -427,11 +437,12 @@ def _snapshot_source(state: ClusterState) -> str:
         host = state.hosts[node]
         return any(m.id in leaders for m in membership.members_of_node(state.facts.members, host.name, host.peer_urls))
 
-    return min(state.living, key=lambda node: (leads(node), node))
+    return min(state.responding_nodes, key=lambda node: (leads(node), node))
 
 
 def _warnings(state: ClusterState) -> tuple[str, ...]:
-    node, warnings = state.node, []
+    node = state.node
+    warnings = []
     voters = [m.name for m in state.facts.members if m not in state.own]
     if state.lost:
         gone = ", ".join(m.name or f"{m.id:x}" for m in state.facts.members if f"{m.id:x}" in state.lost)

@@ -55,10 +55,10 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     """
     # Source: etcd's documentation, "Runtime reconfiguration": remove the old member first, then add the new one;
     # "Learner": a learner counts for no quorum until it is promoted.
-    build = _Build(member)
-    everyone = (*member.others, node)
-    servers = everyone if servers is None else servers
-    service = any(word.startswith("etcd=") for word in member.units)
+    build = _MemberPlanBuilder(member)
+    etcd_hosts = (*member.others, node)
+    servers = etcd_hosts if servers is None else servers
+    is_service = any(unit.startswith("etcd=") for unit in member.units)
     before = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
@@ -76,22 +76,23 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
         if alarms:  # until the old member's alarm is cleared, the API server rejects writes
             build.add(source, DisarmAlarms.Params(members=member.others, after=removed), CHANGE_S)
         added = build.add(node, steps.AddLearner.Params(removed=removed), CHANGE_S)
-        if service:
+        if is_service:
             build.add(node, steps.JoinByUnit.Params(added=added), FILE_S)
         else:
             build.add(node, steps.UpdateManifest.Params(stopped=stopped, added=added), FILE_S)
         build.add(node, steps.StartMember.Params(names=("etcd",), aside=aside), START_S)
     build.add(node, steps.PromoteLearner.Params(), SYNC_S)
-    if service:
+    if is_service:
         build.add(node, steps.RemoveJoinFiles.Params(), FILE_S)
-    build.add(member.others[0], steps.WaitForMemberQuorum.Params(members=everyone, revision=0, lost=lost), QUORUM_S)
+    build.add(member.others[0], steps.WaitForMemberQuorum.Params(members=etcd_hosts, revision=0, lost=lost), QUORUM_S)
     if stops:
         build.add(node, steps.StartMember.Params(names=stops[:1], aside=""), START_S)
         build.add(node, gate(servers, "api"), GATE_S)
     if stops[1:]:
         build.add(node, steps.StartMember.Params(names=stops[1:], aside=""), START_S)
-    for last in (gate(servers, "api"),) if lost else last_gates(servers, everyone):
-        build.add(node, last, GATE_S)
+    final_checks = (gate(servers, "api"),) if lost else last_gates(servers, etcd_hosts)
+    for check in final_checks:
+        build.add(node, check, GATE_S)
     build.add(source, TidyHost.Params(), FILE_S)
     return build.plan(KIND, f"replace the etcd member on {node}")
 
@@ -118,7 +119,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
             f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
             remedy=f"complete the run: {suggest.orchestrator('resume', run)}",
         )
-    build = _Build(member, of_run=run)
+    build = _MemberPlanBuilder(member, of_run=run)
     build.add(node, steps.RequireListedMember.Params(), FILE_S)
     if any(step.id in history for step in plan.steps_of(steps.SetDataAside.Params)):
         build.add(node, steps.PutMemberDataBack.Params(), SWAP_S)
@@ -136,7 +137,7 @@ def _has_changed_members(plan: Plan, history: History) -> bool:
 def confirm(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the new member."""
     node, member = _member(plan)
-    build = _Build(member)
+    build = _MemberPlanBuilder(member)
     if any(plan.steps_of(steps.SetDataAside.Params)):
         build.add(node, steps.ForgetMemberData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
@@ -147,7 +148,9 @@ def _member(plan: Plan) -> tuple[str, MemberParams]:
     return step.node, step.params
 
 
-class _Build(PlanBuilder):
+class _MemberPlanBuilder(PlanBuilder):
+    """Fills in the parameters that describe the member."""
+
     def __init__(self, member: MemberParams, *, of_run: str = "") -> None:
         super().__init__(plan=member.plan, of_run=of_run)
         self._member = member

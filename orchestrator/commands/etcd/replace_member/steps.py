@@ -48,26 +48,28 @@ FILE_S = 30.0
 class MemberHostFacts(StaticPodFacts, frozen=True, kw_only=True):
     """The host of a member that is being replaced."""
 
-    there: bool = False  # the data directory exists
+    has_data_dir: bool = msgspec.field(name="there", default=False)  # the data directory exists
     manifest: str = ""  # the text of etcd.yaml
-    place: list[str] = []  # its path, mode and owner
-    lacks: list[str] = []  # what the member needs, but the host does not have
-    joins: str = ""  # the `--initial-cluster` in the drop-in of etcd's unit
+    manifest_stat: list[str] = msgspec.field(name="place", default_factory=list)  # its path, mode and owner
+    #: What the member needs, but the host does not have.
+    missing_files: list[str] = msgspec.field(name="lacks", default_factory=list)
+    #: The `--initial-cluster` in the drop-in of etcd's unit.
+    drop_in_members: str = msgspec.field(name="joins", default="")
     listed: MemberListFacts = msgspec.field(default_factory=MemberListFacts)  # only read by the steps that need it
 
 
 def read_member_host(reader: ClusterReader, step: Step[Any]) -> MemberHostFacts:
-    answer = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_words(step.params)))
-    if "whole" not in answer:
+    output = sections(reader.ask(step.node, MEMBER_HOST, *static_pods.query_args(step.params)))
+    if "whole" not in output:
         raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
-    manifest = answer.get("etcd", [])
+    manifest = output.get("etcd", [])
     return MemberHostFacts(
-        **msgspec.structs.asdict(static_pods.parse_static_pods(answer)),
-        there="there" in answer,
+        **msgspec.structs.asdict(static_pods.parse_static_pods(output)),
+        has_data_dir="there" in output,
         manifest=manifest[0].text if manifest else "",
-        place=list(manifest[0].words) if manifest else [],
-        lacks=sorted({section.words[0] for section in answer.get("lacks", ())}),
-        joins=answer.text("joins"),
+        manifest_stat=list(manifest[0].words) if manifest else [],
+        missing_files=sorted({section.words[0] for section in output.get("lacks", ())}),
+        drop_in_members=output.text("joins"),
     )
 
 
@@ -111,8 +113,8 @@ class SetDataAside(MemberHostStep):
         stopped: str  # the id of the step that stopped etcd
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if facts.there and not facts.member and (facts.before or history.has_started):
-            return Done("the old data was moved aside" if facts.before else "there is no old data")
+        if facts.has_data_dir and not facts.has_member_dir and (facts.old_data_saved or history.has_started):
+            return Done("the old data was moved aside" if facts.old_data_saved else "there is no old data")
         return static_pods.needed_unless_running(
             facts, step, f"move {step.params.data} aside", "etcd", stopped=step.params.stopped
         )
@@ -215,7 +217,7 @@ class UpdateManifest(MemberHostStep):
         return Needed(then, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberHostFacts, run: StepContext) -> None:
-        path, mode, owner = facts.place
+        path, mode, owner = facts.manifest_stat
         host = writer.host(step.node)
         text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.listed.cluster)
         super().apply(writer, step, facts, run)
@@ -243,7 +245,7 @@ class JoinByUnit(MemberHostStep):
         if not facts.listed.new:
             why = f"{step.node} is not in the member list"
             return Blocked(why, "resume the run, which adds it first", until=step.params.added, then=then)
-        if history.has_started and facts.joins == facts.listed.cluster:
+        if history.has_started and facts.drop_in_members == facts.listed.cluster:
             return Done("a drop-in lists all members")
         return Needed(then, again=True)
 
@@ -267,11 +269,9 @@ class RemoveJoinFiles(MemberHostStep):
         """No parameters."""
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        return (
-            Needed("the member no longer needs it")
-            if facts.joins or not history.has_started
-            else Done("no drop-in is left")
-        )
+        if facts.drop_in_members or not history.has_started:
+            return Needed("the member no longer needs it")
+        return Done("no drop-in is left")
 
 
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
@@ -285,7 +285,7 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
 
     def decide(self, facts: StaticPodFacts, step: Step[Any], history: History) -> Decision:
         """Blocked if the new member would find data."""
-        if history.has_started and step.params.aside and facts.member and "etcd" not in facts.manifests:
+        if history.has_started and step.params.aside and facts.has_member_dir and "etcd" not in facts.manifests:
             why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
             return Blocked(why, "resume the run, which also moves that data aside", until=step.params.aside)
         return super().decide(facts, step, history)
@@ -316,7 +316,7 @@ class PromoteLearner(MemberListStep):
             )
         why = "promote it to a voter"
         if facts.behind is None:
-            unit = dict(word.split("=", 1) for word in step.params.units).get("etcd")
+            unit = dict(pair.split("=", 1) for pair in step.params.units).get("etcd")
             log = f"`journalctl -u {unit}`" if unit else "etcd's log with `crictl logs`"
             why = f"the new member does not respond: check {log} on {step.node}"
         elif facts.behind > RAFT_LAG:
@@ -363,7 +363,7 @@ class PutMemberDataBack(MemberHostStep):
         """No parameters."""
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if not facts.before:
+        if not facts.old_data_saved:
             return Done("the old data is in place")
         return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
 
@@ -381,7 +381,7 @@ class ReturnStaticPods(MemberHostStep):
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         waiting = [name for name in step.params.names if name in facts.aside]
         returned = "no unit is kept stopped" if step.params.units else "the manifests are in place"
-        if not waiting and facts.halted:
+        if not waiting and facts.kubelet_stopped:
             return Needed("start the kubelet")
         return Needed(f"start {', '.join(waiting)}") if waiting else Done(returned)
 
@@ -400,8 +400,8 @@ class ForgetMemberData(MemberHostStep):
         CONFIRMED = True
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
-        if not facts.before:
+        if not facts.old_data_saved:
             return Done("there is no old data")
         if "etcd" not in facts.processes:
             return Blocked(f"{step.node}: etcd is not running", str(suggest.orchestrator("etcd status")))
-        return Needed(f"delete the old data ({size(facts.before_bytes)})")
+        return Needed(f"delete the old data ({size(facts.old_data_bytes)})")

@@ -29,13 +29,18 @@ def exposed_workloads(reader: ClusterReader, node: str) -> tuple[str, ...]:
         found = applications(pods, reader.workloads())
     except ApiError:
         return (f"those that only run on {node}",)
-    only_here = (each.identity for each in found if [name for name, _ in each.nodes] == [node])
-    return tuple(f"{key.namespace}/{key.name}" for key in only_here)
+    exposed = []
+    for application in found:
+        nodes = [name for name, _ in application.nodes]
+        if nodes == [node]:
+            exposed.append(f"{application.identity.namespace}/{application.identity.name}")
+    return tuple(exposed)
 
 
-def wait_for_pods(reader: ClusterReader, node: str, clock: Clock, say: Callable[[str], None]) -> str:
-    """Wait until the node's kubelet has reported its pods as ready again. Return what is still missing, or ""."""
-    end, last = clock.now() + RETURN_S, ""
+def wait_for_pods(reader: ClusterReader, node: str, clock: Clock, say: Callable[[str], None]) -> str | None:
+    """Wait until the node's kubelet has reported its pods as ready again. Return what is still missing, if any."""
+    end = clock.now() + RETURN_S
+    last = ""
     while (missing := _missing(reader, node)) and clock.now() < end:
         if missing != last:
             say(f"Waiting for the kubelet on {node}: {missing}")
@@ -44,13 +49,13 @@ def wait_for_pods(reader: ClusterReader, node: str, clock: Clock, say: Callable[
     return missing
 
 
-def _missing(reader: ClusterReader, node: str) -> str:
+def _missing(reader: ClusterReader, node: str) -> str | None:
     try:
         if not reader.node(node).ready:
             return "the node is not Ready"
         pods = reader.pods_on(node).pods
     except ApiError as err:  # a host with an API server need not be a node
-        return str(err) if err.retryable else ""
+        return str(err) if err.retryable else None
     # A pod that the kubelet itself finds unready has a reason.
     stale = [pod.key for pod in pods if pod.phase == "Running" and not (pod.ready or pod.waiting_reason or pod.mirror)]
-    return f"pods are not ready: {names(stale)}" if stale else ""
+    return f"pods are not ready: {names(stale)}" if stale else None

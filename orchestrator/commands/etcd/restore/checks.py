@@ -28,8 +28,8 @@ class RestoredCluster:
     nodes: tuple[Node, ...]
     pods: tuple[Pod, ...]
     workloads: tuple[Workload, ...]  # all controllers, read after the pods
-    silent: frozenset[str] = frozenset()  # names of nodes whose kubelet has not renewed its lease since the restore
-    still: tuple[str, ...] = ()  # components without a leader since the restore: their lease is the snapshot's
+    unresponsive: frozenset[str] = frozenset()  # nodes whose kubelet has not renewed its Lease since the restore
+    leaderless: tuple[str, ...] = ()  # components whose Lease nobody has renewed since the restore
     dead: tuple[str, ...] = ()  # control plane nodes that the operator declared permanently gone
     nodes_lost: tuple[str, ...] = ()  # nodes that the restore removed; `nodes_back`: those that it brought back
     nodes_back: tuple[str, ...] = ()
@@ -38,38 +38,38 @@ class RestoredCluster:
     volumes_back: tuple[str, ...] = ()
 
     @property
-    def known(self) -> frozenset[str]:
+    def node_names(self) -> frozenset[str]:
         return frozenset(node.name for node in self.nodes)
 
 
-def findings(world: RestoredCluster) -> tuple[Finding, ...]:
+def findings(cluster: RestoredCluster) -> tuple[Finding, ...]:
     """Return what is wrong, nodes first."""
-    return (*_nodes(world), *_volumes(world), *_pods(world))
+    return (*_nodes(cluster), *_volumes(cluster), *_pods(cluster))
 
 
-def _nodes(world: RestoredCluster) -> Iterator[Finding]:
-    if world.still:
+def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
+    if cluster.leaderless:
         yield _problem(
             "NoLeader",
-            f"no leader elected yet: {names(world.still)}",
+            f"no leader elected yet: {names(cluster.leaderless)}",
             "the restored Lease still belongs to the old leader, and will expire",
             temporary=True,
         )
-    for name in (n for n in world.dead if n in world.known):
+    for name in sorted(cluster.node_names.intersection(cluster.dead)):
         yield _problem(
             "NodeDead",
             f"{name} was skipped as permanently gone, but its Node object still exists",
             f"delete it with `{suggest.kubectl('delete node', name)}`. Before the machine joins again, run `kubeadm "
             "reset` on it to remove its old etcd data",
         )
-    for node in world.nodes:
-        if node.name in world.dead:
+    for node in cluster.nodes:
+        if node.name in cluster.dead:
             continue
-        back = node.name in world.nodes_back
-        if node.name in world.silent:
+        was_deleted = node.name in cluster.nodes_back
+        if node.name in cluster.unresponsive:
             text = f"the kubelet on {node.name} has sent no heartbeat since the restore"
             delete = f"if the machine is gone: {suggest.kubectl('delete node', node.name)}"
-            if back:
+            if was_deleted:
                 yield _problem("NodeBack", f"{text}; the node had been deleted", delete, temporary=True)
             else:
                 yield _problem("NodeSilent", text, f"check the machine and its kubelet; {delete}", temporary=True)
@@ -77,7 +77,7 @@ def _nodes(world: RestoredCluster) -> Iterator[Finding]:
             why = f" ({node.ready_reason})" if node.ready_reason else ""
             remedy = str(suggest.kubectl("describe node", node.name))
             yield _problem("NodeNotReady", f"{node.name} is not Ready{why}", remedy, temporary=True)
-    for name in (n for n in world.nodes_lost if n not in world.known):
+    for name in sorted(set(cluster.nodes_lost) - cluster.node_names):
         # Source: kubelet, `registerWithAPIServer`: a kubelet registers its node only when it starts.
         yield _problem(
             "NodeUnknown",
@@ -86,72 +86,78 @@ def _nodes(world: RestoredCluster) -> Iterator[Finding]:
         )
 
 
-def _volumes(world: RestoredCluster) -> Iterator[Finding]:
-    if world.volumes_back:
+def _volumes(cluster: RestoredCluster) -> Iterator[Finding]:
+    if cluster.volumes_back:
         yield _problem(
             "VolumesBack",
-            f"deleted PersistentVolumes came back: {names(world.volumes_back)}",
+            f"deleted PersistentVolumes came back: {names(cluster.volumes_back)}",
             "their disks may be gone: check each one before a pod uses it",
         )
-    if world.volumes_lost:
+    if cluster.volumes_lost:
         yield _problem(
             "VolumesLost",
-            f"PersistentVolumes created since the snapshot are gone: {names(world.volumes_lost)}",
+            f"PersistentVolumes created since the snapshot are gone: {names(cluster.volumes_lost)}",
             "their disks still exist: import them, or delete them at the storage provider",
         )
 
 
-def _pods(world: RestoredCluster) -> Iterator[Finding]:
-    live, known = [p for p in world.pods if not p.finished], world.known
-    strays = [p for p in live if p.node and p.node not in known]
-    if strays:
+def _pods(cluster: RestoredCluster) -> Iterator[Finding]:
+    live = [pod for pod in cluster.pods if not pod.finished]
+    node_names = cluster.node_names
+    orphans = [pod for pod in live if pod.node and pod.node not in node_names]
+    if orphans:
         # Source: kube-controller-manager, `podgc`, gcOrphaned: after 40 s they are deleted.
         yield _problem(
             "PodsOfUnknownNodes",
-            f"pods are bound to nodes that do not exist: {names([p.key for p in strays])}",
+            f"pods are bound to nodes that do not exist: {names([pod.key for pod in orphans])}",
             "the controller manager deletes them within two minutes; their controllers create new ones",
         )
-    quiet = world.silent.union(world.dead)
-    owners = Owners(world.workloads)
-    short = [a for a in applications(live, world.workloads, owners) if a.wanted is not None and a.ready < a.wanted]
-    if short:
+    down_nodes = cluster.unresponsive.union(cluster.dead)
+    owners = Owners(cluster.workloads)
+    degraded = [
+        app
+        for app in applications(live, cluster.workloads, owners)
+        if app.wanted is not None and app.ready < app.wanted
+    ]
+    if degraded:
         yield _problem(
             "NotBack",
-            f"workloads are missing ready pods: {names([_number(a, quiet) for a in short])}",
+            f"workloads are missing ready pods: {names([_describe_readiness(app, down_nodes) for app in degraded])}",
             f"they may have been missing before the restore. To see why: {suggest.kubectl('get pods -A')}",
-            temporary=any(a.ready + _on(a, quiet) < (a.wanted or 0) for a in short),
+            temporary=any(app.ready + _count_pods_on(app, down_nodes) < (app.wanted or 0) for app in degraded),
         )
-    named = {a.identity for a in short}
+    reported = {app.identity for app in degraded}
     # A Job's pods are not ready once they are done.
-    rest = [
-        p
-        for p in live
-        if not p.ready
-        and not p.mirror
-        and p not in strays
-        and owners.identity(p) not in named
-        and owners.identity(p).kind != "Job"
+    unready = [
+        pod
+        for pod in live
+        if not pod.ready
+        and not pod.mirror
+        and pod not in orphans
+        and owners.identity(pod) not in reported
+        and owners.identity(pod).kind != "Job"
     ]
-    if rest:
+    if unready:
+        described = [f"{pod.key} ({pod.waiting_why})" if pod.waiting_why else pod.key for pod in unready]
         yield _problem(
             "PodsNotReady",
-            f"pods are not ready: {names([f'{p.key} ({p.waiting_why})' if p.waiting_why else p.key for p in rest])}",
+            f"pods are not ready: {names(described)}",
             "their kubelets restart them. To see why: "
-            f"{suggest.kubectl('describe pod', rest[0].name, '-n', rest[0].namespace)}",
-            temporary=any(p.node not in quiet for p in rest),
+            f"{suggest.kubectl('describe pod', unready[0].name, '-n', unready[0].namespace)}",
+            temporary=any(pod.node not in down_nodes for pod in unready),
         )
 
 
-def _on(application: Application, quiet: frozenset[str]) -> int:
-    """Count the application's pods on silent nodes."""
-    return sum(count for node, count in application.nodes if node in quiet)
+def _count_pods_on(application: Application, down_nodes: frozenset[str]) -> int:
+    """Count the application's pods on these nodes."""
+    return sum(count for node, count in application.nodes if node in down_nodes)
 
 
-def _number(application: Application, quiet: frozenset[str]) -> str:
+def _describe_readiness(application: Application, down_nodes: frozenset[str]) -> str:
     identity = application.identity
-    unheard = f", {count} on unresponsive nodes" if (count := _on(application, quiet)) else ""
+    suffix = f", {count} on unresponsive nodes" if (count := _count_pods_on(application, down_nodes)) else ""
     where = f"{identity.kind} {identity.namespace}/{identity.name}"
-    return f"{where} ({application.ready} of {application.wanted}{unheard})"
+    return f"{where} ({application.ready} of {application.wanted}{suffix})"
 
 
 def renewed_leases(first: Mapping[str, float | None], now: Mapping[str, float | None]) -> frozenset[str]:

@@ -62,7 +62,7 @@ class PreparedPlan:
 
 
 def prepare(
-    app: Connection, library: Repository, options: RestoreOptions, say: Callable[[str], None], *, drill: bool
+    app: Connection, repository: Repository, options: RestoreOptions, say: Callable[[str], None], *, drill: bool
 ) -> PreparedPlan:
     """Run all safety checks, and build the plan. With `drill`, also test the snapshot on a temporary etcd.
 
@@ -73,14 +73,14 @@ def prepare(
     with cleared_after_error(name):
         # The snapshot comes first: while the API is down, its record lists the control plane nodes.
         say("Verifying the snapshot")
-        verified = stage_snapshot(library, options.name, name)
+        verified = stage_snapshot(repository, options.name, name)
         hosts, is_api_up = read_hosts(app, verified, options.dead, say)
         hosts = etcds.mark_strays(hosts)  # an undo must never start from a stray's data
         refuse_unfinished(app.reader, "etcd restore", hosts)
         situation = Situation(plan_name=name, options=options, verified=verified, hosts=hosts, is_api_up=is_api_up)
 
         warnings = _check(app, situation, say, drill=drill)
-        plan, version_warnings = _build_plan(app, situation, library)
+        plan, version_warnings = _build_plan(app, situation, repository)
         interrupted = downtime.workload_downtime(app.reader, verified) if is_api_up else downtime.UNKNOWN
         summary = restore_summary(plan, verified, interrupted, accepted=options.accept, now=app.clock.wall())
         return PreparedPlan(name, plan, (*warnings, *version_warnings), summary)
@@ -106,7 +106,7 @@ def _check(app: Connection, situation: Situation, say: Callable[[str], None], *,
     return warnings
 
 
-def _build_plan(app: Connection, situation: Situation, library: Repository) -> tuple[Plan, list[str]]:
+def _build_plan(app: Connection, situation: Situation, repository: Repository) -> tuple[Plan, list[str]]:
     """Return the plan, and warnings about the snapshot's Kubernetes version."""
     name = situation.plan_name
     verified = situation.verified
@@ -128,7 +128,7 @@ def _build_plan(app: Connection, situation: Situation, library: Repository) -> t
         file=restored.file,
         trailer=verified.trailer,
         snapshot=verified.record.name if verified.record else Path(situation.options.name).name,
-        shown=_diff_arguments(verified, library),
+        shown=_diff_arguments(verified, repository),
         dead=situation.options.dead,
     )
     plan = planner.restore(
@@ -156,25 +156,26 @@ def _read_control_planes(app: Connection, situation: Situation) -> list[ControlP
     locations = app.machines.places()
     is_stacked = any(host.stacked for host in situation.member_hosts.values())
     return [
-        control_plane(host, locations[name], api_serves=serving.get(name, False), apart=not is_stacked)
+        control_plane(host, locations[name], api_serves=serving.get(name, False), is_stacked=is_stacked)
         for name, host in situation.hosts.items()
     ]
 
 
-def _diff_arguments(verified: VerifiedSnapshot, library: Repository) -> tuple[str, ...]:
+def _diff_arguments(verified: VerifiedSnapshot, repository: Repository) -> tuple[str, ...]:
     """Return the arguments that `etcd diff` needs to find the snapshot; none if it cannot read the file."""
     if not verified.trailer:
         return ()
     # The snapshot of the previous state is in the local directory, which any --from replaces.
-    local, stored = str(default_directory()), verified.stored
-    sources = [] if library.urls == (local,) else [local]
+    local = str(default_directory())
+    stored = verified.stored
+    sources = [] if repository.urls == (local,) else [local]
     if stored and stored.url != local:
         sources.append(stored.url)
     arguments = [stored.record.name if stored else verified.location]
     for url in sources:
         arguments += ["--from", url]
     if stored is None or stored.record.encrypted:
-        for path in library.identities:
+        for path in repository.identities:
             arguments += ["-i", str(path.absolute())]
     return tuple(arguments)
 

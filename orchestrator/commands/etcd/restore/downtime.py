@@ -34,7 +34,8 @@ def workload_downtime(reader: ClusterReader, snapshot: VerifiedSnapshot) -> str:
 def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]) -> str:
     """Compare the running pods with the keys and values of the pods in a snapshot."""
     serving = {_PREFIX + pod.key.encode(): pod for pod in pods if pod.ready and not pod.mirror}
-    unchanged, encrypted = set(), False
+    unchanged = set()
+    encrypted = False
     for key, value in stored:
         if key in serving and _is_same_pod(serving[key], value):
             unchanged.add(key)
@@ -52,7 +53,8 @@ def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]
 
 
 def _is_same_pod(pod: Pod, value: bytes) -> bool:
-    """A StatefulSet's pods keep their names, and a reboot changes addresses. Protobuf stores both as plain text."""
+    """Return whether the stored pod has the same UID and addresses. An encrypted one is assumed to."""
+    # A StatefulSet's pods keep their names, and a reboot changes addresses. Protobuf stores these as plain text.
     texts = (pod.uid, *(address for address, _ in pod.endpoints))
     return form_of(value) == "encrypted" or all(text.encode() in value for text in texts)
 

@@ -52,10 +52,12 @@ def read_hosts(
     app.machines.add_nodes([node for node in control_planes if node.name in names])
     say(f"Checking {', '.join(names) or 'the API server and etcd hosts'}")
     hosts = run_all(names, lambda node: _read_host(app.reader, node))
-    if (names or not known) and not any(host.stacked for host in hosts.values()):
-        hosts, more = _add_service_hosts(cluster, hosts, dead)
-        recorded = {member.name for member in (record.members if record else ())} - {h.name for h in hosts.values()}
-        known = list(dict.fromkeys((*known, *more, *sorted(recorded))))
+    all_skipped = bool(known) and not names
+    if not all_skipped and not any(host.stacked for host in hosts.values()):
+        hosts, service_hosts = _add_service_hosts(cluster, hosts, dead)
+        recorded = {member.name for member in record.members} if record else set()
+        recorded -= {host.name for host in hosts.values()}
+        known = list(dict.fromkeys((*known, *service_hosts, *sorted(recorded))))
     if api_answers:
         _refuse_unknown_dead(dead, known)
     if not hosts:
@@ -86,14 +88,16 @@ def _add_service_hosts(
     cluster: Topology, labelled: dict[str, EtcdHost], dead: Sequence[str]
 ) -> tuple[dict[str, EtcdHost], Sequence[str]]:
     """Add the hosts without a control plane label. Also return the host and member names that --skip-node accepts."""
-    hosts, unreached = etcds.add_service_hosts(cluster, labelled, {})
+    hosts, unreachable = etcds.add_service_hosts(cluster, labelled, {})
     if not hosts:
-        raise etcds.no_control_plane(unreached)
-    for name in (n for n in unreached if n not in dead):
+        raise etcds.no_control_plane(unreachable)
+    for name in unreachable:
+        if name in dead:
+            continue
         remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
-        raise HostUnreachable(f"{name} is unreachable: {unreached[name]}", remedy=remedy)
-    left = {name: host for name, host in hosts.items() if name not in dead}
-    return left, (*hosts, *unreached, *members_without_host(cluster.app.reader, left))
+        raise HostUnreachable(f"{name} is unreachable: {unreachable[name]}", remedy=remedy)
+    remaining = {name: host for name, host in hosts.items() if name not in dead}
+    return remaining, (*hosts, *unreachable, *members_without_host(cluster.app.reader, remaining))
 
 
 def skip_hint(name: str) -> str:
@@ -121,22 +125,22 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
         raise
 
 
-def control_plane(host: EtcdHost, place: tuple[str, str], *, api_serves: bool, apart: bool) -> ControlPlane:
-    """Return what the plan needs to know about a host. Unless etcd runs `apart`, every host has all components."""
+def control_plane(host: EtcdHost, location: tuple[str, str], *, api_serves: bool, is_stacked: bool) -> ControlPlane:
+    """Return what the plan needs to know about a host. With a stacked etcd, every host has all components."""
     servers: tuple[str, ...] = SERVERS
-    if SERVERS[0] in host.units or (apart and not host.servers):
+    if SERVERS[0] in host.units or (not is_stacked and not host.servers):
         servers = tuple(name for name in SERVERS if name in host.units)
     configured = host.manifest.data_dir if host.manifest else host.data
-    address, provider = place
+    address, provider = location
     destination = destination_of(Node.at(host.node, address, provider))
     return ControlPlane(
-        host.node,
-        host.name,
-        next(iter(host.peer_urls), ""),
-        host.data,
-        address or destination,  # `resume` finds hosts by the addresses in the steps
-        provider,
-        api_serves,
+        name=host.node,
+        member=host.name,
+        peer=next(iter(host.peer_urls), ""),
+        data=host.data,
+        address=address or destination,  # `resume` finds hosts by the addresses in the steps
+        provider=provider,
+        api_serves=api_serves,
         components=("etcd", *servers) if host.how else servers,
         units=host.unit_words,
         link="" if configured == host.data else configured,
@@ -158,12 +162,11 @@ def _refuse_later_members(
     members = record.members
     names = {m.name for m in members} | {host.name for host in hosts.values()}
     urls = {url for m in members for url in m.peer_urls} | {url for host in hosts.values() for url in host.peer_urls}
-    later = {
-        name: (node, url)
-        for node, host in hosts.items()
-        for name, url in host.listed
-        if name not in names and url not in urls
-    }
+    later = {}
+    for node, host in hosts.items():
+        for name, url in host.listed:
+            if name not in names and url not in urls:
+                later[name] = (node, url)
     _refuse_unknown_dead(dead, [*known, *later])
     for name, (node, url) in later.items():
         if name not in dead:
@@ -203,9 +206,9 @@ def foreign_host_findings(app: Connection, hosts: Mapping[str, EtcdHost]) -> Ite
         return
     # Behind a proxy, the kubeconfig has the proxy's CA. Then the saved node list shows that a host is the right one.
     saved = {(node.name, network_address(node)) for node in topology.saved_hosts(app).values()}
-    places = app.machines.places()
+    addresses = {name: address for name, (address, _) in app.machines.places().items()}
     for name, host in hosts.items():
-        is_saved = name in places and (name, places[name][0]) in saved
+        is_saved = name in addresses and (name, addresses[name]) in saved
         if host.ca_sha256 not in ("", app.session.ca_sha256) and not is_saved:
             text = f"the host would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}"
             yield other_cluster(name, text, "check --context and the snapshot")

@@ -24,9 +24,9 @@ def read_configuration(reader: ClusterReader, node: str) -> str | None:
     try:
         return reader.kubeadm_configuration()
     except ApiError:
-        answer = reader.ask(node, KUBEADM_CONFIG)
+        output = reader.ask(node, KUBEADM_CONFIG)
     try:
-        return decoder(_KubeadmConfigMap).decode(answer).data.get("ClusterConfiguration", "")
+        return decoder(_KubeadmConfigMap).decode(output).data.get("ClusterConfiguration", "")
     except msgspec.DecodeError:
         return None
 

@@ -41,7 +41,8 @@ def _running_version(servers: Sequence[EtcdHost]) -> KeepKubeadmVersion.Params |
     """Return what the API servers run, if they all agree."""
     if len({(host.kubernetes, host.trial and host.trial.emulated) for host in servers}) != 1:
         return None  # an upgrade is in progress, and sets the version when it continues
-    version, trial = servers[0].kubernetes, servers[0].trial
+    version = servers[0].kubernetes
+    trial = servers[0].trial
     if version is None:
         return None
     if trial is None:

@@ -31,7 +31,8 @@ def origin_findings(
     hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, dead: Collection[str]
 ) -> Iterator[Finding]:
     """Check the snapshot's members and its record for signs of another cluster or another CA."""
-    snapshot, record = verified.snapshot, verified.record
+    snapshot = verified.snapshot
+    record = verified.record
     different = "the snapshot belongs to a different cluster"
     remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}"
     for name, host in hosts.items():

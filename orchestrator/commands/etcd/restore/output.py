@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from orchestrator import suggest
-from orchestrator import text as words
 from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.snapshot_format.diff import RestoreDiff
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
 from orchestrator.output.text import bullets, columns, count, wrapped
+from orchestrator.text import elapsed, names, size
 
 #: Headings of the three lists of objects.
 HEADS = {
@@ -18,8 +18,8 @@ HEADS = {
     "back": "RECREATED (deleted after the snapshot)",
     "different": "REVERTED (changed after the snapshot)",
 }
-#: The most rows in a list, and the most names in a row.
-MAX_ROWS, NAMES = 20, 3
+MAX_ROWS = 20  # in a list
+MAX_NAMES = 3  # in a row
 #: Stands for the private key in a command. The settings only have public keys.
 KEY_FILE = "KEY_FILE"
 
@@ -39,7 +39,7 @@ def report(
         snapshot=snapshot,
         before=changes.before or None,
         before_revision=changes.before_revision or None,
-        **{fate: changes.total(fate) for fate in HEADS},
+        **{change: changes.total(change) for change in HEADS},
         groups=[build(RestoreGroupShape, g, namespace=g.namespace or None) for g in changes.groups],
         diff=diff,
         findings=tuple(findings),
@@ -60,10 +60,10 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
     if report.unknown:
         yield wrapped(f"Cannot list what the restore changed: {report.unknown}.", 2)
         return
-    for fate, head in HEADS.items():
-        groups = [group for group in report.groups if group.fate == fate]
+    for change, head in HEADS.items():
+        groups = [group for group in report.groups if group.fate == change]
         rows = [
-            (group.kind, group.namespace or "-", str(group.objects), words.names(group.names, NAMES, group.objects))
+            (group.kind, group.namespace or "-", str(group.objects), names(group.names, MAX_NAMES, group.objects))
             for group in groups[:MAX_ROWS]
         ]
         more = [f"... and {len(groups) - MAX_ROWS} more rows"] if len(groups) > MAX_ROWS else []
@@ -87,7 +87,7 @@ def _findings(report: RestoreReportShape) -> list[str]:
 
 
 def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
-    took = "" if took_s is None else f" in {words.elapsed(took_s)}"
+    took = "" if took_s is None else f" in {elapsed(took_s)}"
     problems = f"ATTENTION above lists {count(len(report.findings), 'problem')}."
     lines = [
         f"Restored {report.snapshot or 'etcd'}{took}.",
@@ -98,7 +98,7 @@ def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
     kept: dict[str, list[str]] = {}
     for old in report.old_data:
         if old.path:
-            kept.setdefault(old.path, []).append(f"{old.node} ({words.size(old.size_bytes or 0)})")
+            kept.setdefault(old.path, []).append(f"{old.node} ({size(old.size_bytes or 0)})")
         elif old.why:
             lines.append(f"Cannot check the old data on {old.node}: {old.why}")
     for path, nodes in kept.items():

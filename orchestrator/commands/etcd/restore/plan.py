@@ -61,7 +61,7 @@ def restore(
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
     build = ControlPlaneBuilder(restored.plan, control_planes, target=restored.target)
-    places = {restored.target or control_plane.link or control_plane.data for control_plane in control_planes}
+    data_dirs = {restored.target or host.link or host.data for host in control_planes}
 
     if source:
         servers = () if source in build.servers else build.servers
@@ -72,13 +72,13 @@ def restore(
     build.on_members(restored, STAGE_S)  # `etcdutl snapshot restore` next to the live data, while etcd is still up
     build.stop_all()  # API servers and their clients, then etcd
     build.on_members(
-        lambda control_plane: steps.SwapData.Params(stopped=build.latest(control_plane.name, StopStaticPods.Params)),
+        lambda host: steps.SwapData.Params(stopped=build.latest(host.name, StopStaticPods.Params)),
         SWAP_S,
     )
     build.start_all(revision)  # etcd, API servers, their clients
     # If the data was moved without updating kubeadm-config, the next upgrade would start etcd on the wrong directory.
-    if len(places) == 1 and places != {DATA} and not any(control_plane.units for control_plane in control_planes):
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=places.pop()), FILE_S)
+    if len(data_dirs) == 1 and data_dirs != {DATA} and not any(host.units for host in control_planes):
+        build.on_first(steps.UpdateKubeadmDataDir.Params(path=data_dirs.pop()), FILE_S)
     if version:
         build.add(build.servers[0], version, FILE_S)
     build.on_first(comparison, STAGE_S)
@@ -93,13 +93,9 @@ class ControlPlaneBuilder(PlanBuilder):
         self, plan: str, control_planes: Sequence[ControlPlane], *, target: str = "", of_run: str = ""
     ) -> None:
         super().__init__(plan=plan, target=target, of_run=of_run)
-        self._control_planes = {control_plane.name: control_plane for control_plane in control_planes}
-        self.members = tuple(
-            control_plane.name for control_plane in control_planes if "etcd" in control_plane.components
-        )
-        self.servers = tuple(
-            control_plane.name for control_plane in control_planes if SERVERS[0] in control_plane.components
-        )
+        self._control_planes = {host.name: host for host in control_planes}
+        self.members = tuple(host.name for host in control_planes if "etcd" in host.components)
+        self.servers = tuple(host.name for host in control_planes if SERVERS[0] in host.components)
 
     def collect_manifests(self, moved: Mapping[str, Sequence[MovedManifest]]) -> None:
         lanes = []
@@ -114,7 +110,9 @@ class ControlPlaneBuilder(PlanBuilder):
         """Stop etcd's clients, then etcd. With `back`, only on hosts that have old data to put back."""
         # A host without a member has no old data to decide by.
         self._on_hosts_of(
-            SERVERS, lambda p, names: StopStaticPods.Params(names=names, back=back and p.name in self.members), STOP_S
+            SERVERS,
+            lambda host, names: StopStaticPods.Params(names=names, back=back and host.name in self.members),
+            STOP_S,
         )
         self.on_members(StopStaticPods.Params(names=("etcd",), back=back), STOP_S)
 
@@ -133,19 +131,23 @@ class ControlPlaneBuilder(PlanBuilder):
         self.on_first(UnstageFiles.Params(), FILE_S)
 
     def on_members(self, params: StepParams | Callable[[ControlPlane], StepParams], timeout_s: float) -> None:
-        control_planes = [self._control_planes[name] for name in self.members]
-        self.wave(*([self.step(p.name, params(p) if callable(params) else params, timeout_s)] for p in control_planes))
+        """Add a wave of all etcd hosts. `params` may be a function of the host."""
+        lanes = []
+        for node in self.members:
+            of_host = params(self._control_planes[node]) if callable(params) else params
+            lanes.append([self.step(node, of_host, timeout_s)])
+        self.wave(*lanes)
 
     def _on_hosts_of(
         self, components: Sequence[str], params: Callable[[ControlPlane, tuple[str, ...]], StepParams], timeout_s: float
     ) -> None:
         """Add a wave of the hosts that have some of these components. `params` gets each host with those it has."""
-        own = ((p, tuple(name for name in components if name in p.components)) for p in self._control_planes.values())
-        if lanes := [
-            [self.step(control_plane.name, params(control_plane, names), timeout_s)]
-            for control_plane, names in own
-            if names
-        ]:
+        lanes = []
+        for host in self._control_planes.values():
+            if names := tuple(name for name in components if name in host.components):
+                step = self.step(host.name, params(host, names), timeout_s)
+                lanes.append([step])
+        if lanes:
             self.wave(*lanes)
 
     def on_first(self, params: StepParams, timeout_s: float) -> None:
@@ -154,19 +156,19 @@ class ControlPlaneBuilder(PlanBuilder):
     def step(self, node: str, params: P, timeout_s: float | None, mark: str = "") -> Step[P]:
         """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
-            control_plane = self._control_planes[node]
+            host = self._control_planes[node]
             own: dict[str, Any] = {
-                "name": control_plane.member,
-                "peer": control_plane.peer,
-                "data": control_plane.data,
-                "link": control_plane.link,
-                "by_kubelet": control_plane.api_serves,
+                "name": host.member,
+                "peer": host.peer,
+                "data": host.data,
+                "link": host.link,
+                "by_kubelet": host.api_serves,
             }
             known = {name: value for name, value in own.items() if name in params.__struct_fields__}
             known |= {
-                "address": control_plane.address,
-                "provider": control_plane.provider,
-                "units": control_plane.units,
+                "address": host.address,
+                "provider": host.provider,
+                "units": host.units,
             }
             params = msgspec.structs.replace(params, **known)
         return super().step(node, params, timeout_s, mark or _components_mark(params))
@@ -193,11 +195,7 @@ def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[HealthGa
 
 def initial_cluster(control_planes: Iterable[ControlPlane]) -> str:
     """Return the value of `--initial-cluster` for these members."""
-    return ",".join(
-        f"{control_plane.member}={control_plane.peer}"
-        for control_plane in control_planes
-        if "etcd" in control_plane.components
-    )
+    return ",".join(f"{host.member}={host.peer}" for host in control_planes if "etcd" in host.components)
 
 
 def begun(plan: Plan, history: History) -> bool:
@@ -207,14 +205,14 @@ def begun(plan: Plan, history: History) -> bool:
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
-    if not any(s.id in history for s in plan.steps() if s.action.startswith("restore.")):
+    if not any(step.id in history for step in plan.steps() if step.action.startswith("restore.")):
         return Plan("release", f"release {run}", ())
     control_planes, first = _restored(plan)
     build = ControlPlaneBuilder(first.plan, control_planes, target=first.target, of_run=run)
-    source = next((s.node for s in plan.steps_of(TakeSnapshot.Params)), "")
+    source = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
     served = begun(plan, history)
     # If no member responded before the restore, the old data may be damaged, so its revision is not raised.
-    raised = served and source in {control_plane.name for control_plane in control_planes}
+    raised = served and source in {host.name for host in control_planes}
 
     if served:  # until then nobody could delete the old data
         build.on_members(steps.RequireKeptData.Params(snapshot=bool(source)), FILE_S)
@@ -231,8 +229,8 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     if served:
         build.stop_all(back=True)
     build.on_members(
-        lambda p: steps.PutOldDataBack.Params(
-            stopped=build.latest(p.name, StopStaticPods.Params), raised=raised, served=served
+        lambda host: steps.PutOldDataBack.Params(
+            stopped=build.latest(host.name, StopStaticPods.Params), raised=raised, served=served
         ),
         SWAP_S,
     )
@@ -256,10 +254,23 @@ def _restored(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
     stages = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
     stops = list(plan.steps_of(StopStaticPods.Params))
     control_planes = []
-    for node, p in {step.node: step.params for step in stops}.items():
-        member = (stages[node].name, stages[node].peer) if node in stages else ("", "")
-        components = tuple(name for step in stops if step.node == node for name in step.params.names)
+    stop_params = {step.node: step.params for step in stops}
+    for node, params in stop_params.items():
+        stage = stages.get(node)
+        components: tuple[str, ...] = ()
+        for step in stops:
+            if step.node == node:
+                components += step.params.names
         control_planes.append(
-            ControlPlane(node, *member, p.data, p.address, p.provider, components=components, units=p.units)
+            ControlPlane(
+                name=node,
+                member=stage.name if stage else "",
+                peer=stage.peer if stage else "",
+                data=params.data,
+                address=params.address,
+                provider=params.provider,
+                components=components,
+                units=params.units,
+            )
         )
     return control_planes, next(iter(stages.values()))

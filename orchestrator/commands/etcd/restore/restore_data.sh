@@ -13,11 +13,11 @@ bumped_copy=$(bumped_copy_path)
 if [ "$purpose" = raise ]; then staged_data=$bumped_copy target=; else require_etcd_data "$data"; fi
 at_exit unmount_images
 mount_member_image
-program=$(dirname -- "$snapshot")/etcdutl
-if [ ! -x "$program" ]; then
+etcdutl=$(dirname -- "$snapshot")/etcdutl
+if [ ! -x "$etcdutl" ]; then
   find_member_restore_tool
   require_restore_tool
-  cp -- "$restore_tool" "$program.part"; mv -- "$program.part" "$program"
+  cp -- "$restore_tool" "$etcdutl.part"; mv -- "$etcdutl.part" "$etcdutl"
 fi
 if static_among etcd; then [ -d "$data" ] || { echo "$data does not exist" >&2; exit 7; }; else make_parent; fi
 if [ -n "$target" ]; then
@@ -25,6 +25,6 @@ if [ -n "$target" ]; then
   mkdir -p -- "$(dirname -- "$target")"
 fi
 shift 5
-restore_snapshot "$program" "$staged_data" "$@"
+restore_snapshot "$etcdutl" "$staged_data" "$@"
 hand_over "$staged_data" "$data"
 sync -f -- "$staged_data"; : > "$staged_data/ready"

@@ -30,7 +30,8 @@ def last_heartbeat(path: Path, *, trailer: bool = True) -> float | None:
 def _renew_time(value: bytes) -> int | None:
     if form_of(value) != "protobuf":
         return None
-    start, stop = _MAGIC_BYTES, len(value)
+    start = _MAGIC_BYTES
+    stop = len(value)
     try:
         for wanted in _RENEW_TIME:
             start, stop = {tag: (first, last) for tag, first, last in fields(value, start, stop)}[wanted]

@@ -18,11 +18,11 @@ def staged_snapshot(plan: str) -> str:
     return f"{STAGING}/{plan}{records.DATA}"
 
 
-def stage_snapshot(library: Repository, name: str, plan: str) -> VerifiedSnapshot:
+def stage_snapshot(repository: Repository, name: str, plan: str) -> VerifiedSnapshot:
     """Verify the snapshot, and keep the decrypted file where a resume finds it."""
     target = default_directory() / staged_snapshot(plan)
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with open_verified(library, name) as verified:
+    with open_verified(repository, name) as verified:
         if verified.stored:
             verified.path.replace(target)
         else:

@@ -41,7 +41,7 @@ from orchestrator.maintenance.components.static_pod_steps import (
 )
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.etcd.members import NOSPACE, find_problems, keys_differ, serves
+from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts, find_problems, keys_differ, serves
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.snapshot_format import diff
@@ -68,7 +68,7 @@ class CollectManifests(HostStep):
         return Needed(f"move {', '.join(paths)} back") if paths else Done("no manifest is missing")
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
-        return {"manifests": [word for manifest in step.params.manifests for word in manifest]}
+        return {"manifests": [value for manifest in step.params.manifests for value in manifest]}
 
 
 class RestoredMemberParams(HostParams, frozen=True, kw_only=True):
@@ -101,7 +101,7 @@ class StageData(HostStep):
         link: str = ""  # as in `ControlPlane`; plan builders fill it in
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.staged or (facts.before and facts.member):
+        if facts.has_staged_data or (facts.old_data_saved and facts.has_member_dir):
             return Done("the restored data is ready")
         return Needed(f"restore the snapshot next to {step.params.data}")
 
@@ -126,8 +126,8 @@ class RaiseRevision(HostStep):
         CONFIRMED = False
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.raised or not facts.before:
-            return Done("the copy exists" if facts.raised else "there is no old data")
+        if facts.has_bumped_copy or not facts.old_data_saved:
+            return Done("the copy exists" if facts.has_bumped_copy else "there is no old data")
         return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
@@ -137,16 +137,17 @@ class RaiseRevision(HostStep):
 def _restore_data(action: HostStep, writer: ClusterWriter, step: Step[Any], run: StepContext, purpose: str) -> None:
     """Send the snapshot to the host, and restore it next to the live data. `purpose` is passed to the script."""
     run.guard()
-    p: StageData.Params = step.params
-    path = writer.local_file(p.file)
+    params: StageData.Params = step.params
+    path = writer.local_file(params.file)
     if path is None:
-        raise FactUnreadable(f"{p.file} is missing", remedy="start a new restore")
-    host, directory = writer.host(step.node), f"{STATE}/{p.plan}"
+        raise FactUnreadable(f"{params.file} is missing", remedy="start a new restore")
+    host = writer.host(step.node)
+    directory = f"{STATE}/{params.plan}"
     run_command(writer, step.node, ["mkdir", "-p", "-m", "700", "--", directory], timeout_s=30.0)
     host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
     run.guard()
     restore = script(__file__, "restore_data.sh")
-    action.run_script(writer, step, restore, purpose=purpose, snapshot=f"{directory}/snapshot.db", **p.arguments)
+    action.run_script(writer, step, restore, purpose=purpose, snapshot=f"{directory}/snapshot.db", **params.arguments)
 
 
 class SwapData(HostStep):
@@ -160,8 +161,8 @@ class SwapData(HostStep):
         stopped: str  # the id of the step that stopped etcd
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.before and not facts.staged and facts.member and facts.pointed:
-            return Done(f"swapped; the old data ({size(facts.before_bytes)}) is kept")
+        if facts.old_data_saved and not facts.has_staged_data and facts.has_member_dir and facts.manifest_matches:
+            return Done(f"swapped; the old data ({size(facts.old_data_bytes)}) is kept")
         why = "replace the old data with the restored data"
         return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=step.params.stopped)
 
@@ -183,13 +184,13 @@ class ForgetOldData(HostStep):
         CONFIRMED = True
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if not facts.before and not facts.forgotten:
+        if not facts.old_data_saved and not facts.deletion_started:
             return Done("there is no old data")
-        if "etcd" not in facts.processes or not facts.pointed:
+        if "etcd" not in facts.processes or not facts.manifest_matches:
             return Blocked(
                 f"{step.node}: etcd is not running on the restored data", str(suggest.orchestrator("etcd status"))
             )
-        return Needed(f"delete the old data ({size(facts.before_bytes)})")
+        return Needed(f"delete the old data ({size(facts.old_data_bytes)})")
 
 
 class WaitForQuorum(Converge):
@@ -206,43 +207,29 @@ class WaitForQuorum(Converge):
         lost: tuple[str, ...] = ()  # ids, in hex, of members that are not waited for
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        wrong: list[str]
+        problems: list[str] = msgspec.field(name="wrong")
         alarms: list[str]
-        share: float  # the fraction of the quota that the fullest member uses
+        quota_used: float = msgspec.field(name="share")  # the fraction of the quota that the fullest member uses
 
     def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
         """Read nothing: the members only start in earlier steps."""
-        return self.Facts(wrong=[], alarms=[], share=0.0)
+        return self.Facts(problems=[], alarms=[], quota_used=0.0)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         nodes = step.params.members
         try:
             facts = read_members(reader, nodes).without({int(member, 16) for member in step.params.lost})
-            # Alarms are in the snapshot, so the restored members have them.
-            wrong = [t for t in find_problems(facts) if not serves(t)]
-            if len(facts.statuses) < len(nodes):
-                wrong.append(f"{len(facts.statuses)} of {len(nodes)} members respond")
-            if wrong:
-                wrong = [*_crashes_of_etcd(reader, nodes), *wrong]
-            revisions = [s.revision for s in facts.statuses]
-            if not wrong and min(revisions) < step.params.revision:
-                wrong.append(f"revision is {min(revisions)}, expected {step.params.revision}")
-            if not wrong:
-                known = {node: parse_hash(reader.ask(node, ETCD_HASH, str(min(revisions)))) for node in nodes}
-                if silent := [node for node in nodes if known[node] is None]:
-                    wrong.append(f"{', '.join(silent)} did not return the hash of its keys")
-                elif keys_differ(filter(None, known.values())):
-                    wrong.append("members have different keys")
+            problems = _health_problems(reader, nodes, facts) or _data_problems(reader, step.params, facts)
         except (FactUnreadable, HostError) as err:
-            return self.Facts(wrong=[str(err)], alarms=[], share=0.0)
-        share = max((s.full for s in facts.statuses), default=0.0)
-        return self.Facts(wrong=wrong, alarms=list(facts.alarms), share=share)
+            return self.Facts(problems=[str(err)], alarms=[], quota_used=0.0)
+        quota_used = max((s.full for s in facts.statuses), default=0.0)
+        return self.Facts(problems=problems, alarms=list(facts.alarms), quota_used=quota_used)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not history.has_started:
             return Needed("until every member responds and has the same keys")
-        if facts.wrong:
-            return Needed("; ".join(facts.wrong[:3]), again=True)
+        if facts.problems:
+            return Needed("; ".join(facts.problems[:3]), again=True)
         if facts.alarms:
             return Needed(f"alarms to clear: {', '.join(facts.alarms)}", again=True)
         return Done("all members agree")
@@ -250,19 +237,39 @@ class WaitForQuorum(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Clear the alarms once all members agree. Everything else resolves itself."""
         run.waiting()
-        returns_at_once = facts.share >= FULL and all(alarm.startswith(NOSPACE) for alarm in facts.alarms)
-        if not facts.wrong and facts.alarms and not returns_at_once:
+        alarm_would_return = facts.quota_used >= FULL and all(alarm.startswith(NOSPACE) for alarm in facts.alarms)
+        if not facts.problems and facts.alarms and not alarm_would_return:
             argv = invocation(ETCDCTL, timeout="5s", arguments=["alarm", "disarm"])
             run_command(writer, step.node, argv, timeout_s=30.0, remedy=f"check etcd's log on {step.node}")
         drop_cached_facts(writer, *step.params.members)
 
 
+def _health_problems(reader: ClusterReader, nodes: Sequence[str], facts: EtcdFacts) -> list[str]:
+    """Return why not all members serve. Alarms do not count, because they come with the snapshot."""
+    problems = [problem for problem in find_problems(facts) if not serves(problem)]
+    if len(facts.statuses) < len(nodes):
+        problems.append(f"{len(facts.statuses)} of {len(nodes)} members respond")
+    return [*_crashes_of_etcd(reader, nodes), *problems] if problems else []
+
+
+def _data_problems(reader: ClusterReader, params: WaitForQuorum.Params, facts: EtcdFacts) -> list[str]:
+    """Check that all members have reached the expected revision, and have the same keys."""
+    revision = min(status.revision for status in facts.statuses)
+    if revision < params.revision:
+        return [f"revision is {revision}, expected {params.revision}"]
+    hashes = {node: parse_hash(reader.ask(node, ETCD_HASH, str(revision))) for node in params.members}
+    if without_hash := [node for node in hashes if hashes[node] is None]:
+        return [f"{', '.join(without_hash)} did not return the hash of its keys"]
+    return ["members have different keys"] if keys_differ(filter(None, hashes.values())) else []
+
+
 def _crashes_of_etcd(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:
     """Quote the last log line of each etcd that has exited."""
-    crashes = (
-        (node, text) for node in nodes for text in pod_logs.crashes(sections(reader.ask(node, pod_logs.CRASHES)))
-    )
-    return [f"{node}: {text}" for node, text in crashes if text.startswith("etcd ")]
+    lines = []
+    for node in nodes:
+        crashes = pod_logs.crashes(sections(reader.ask(node, pod_logs.CRASHES)))
+        lines += [f"{node}: {crash}" for crash in crashes if crash.startswith("etcd ")]
+    return lines
 
 
 def comparison_path(reader: ClusterReader, plan: str) -> Path:
@@ -306,7 +313,8 @@ class CompareStates(Converge):
 def _compare(reader: ClusterReader, step: Step[CompareStates.Params]) -> RestoreDiff:
     if not step.params.before:
         return RestoreDiff(unknown="no etcd member responded before the restore")
-    before, after = readable_snapshot(reader, step.params.before), reader.local_file(step.params.file)
+    before = readable_snapshot(reader, step.params.before)
+    after = reader.local_file(step.params.file)
     try:
         record = read_record(reader.local_path(step.params.before))
     except BackupError as err:
@@ -361,12 +369,12 @@ class RequireKeptData(HostStep):
     label = "check the old data"
 
     class Params(HostParams, frozen=True):
-        snapshot: bool  # one was taken before the restore
+        snapshot: bool  # a snapshot was taken before the restore
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.before and not facts.forgotten:
+        if facts.old_data_saved and not facts.deletion_started:
             return Done("the old data exists")
-        if facts.released and not facts.forgotten:
+        if facts.old_data_put_back and not facts.deletion_started:
             return Done("the old data is already back in place")
         snapshot = "the pre-restore snapshot" if step.params.snapshot else "another snapshot"
         return Blocked(
@@ -392,20 +400,21 @@ class FetchOldData(HostStep):
         file: str  # where the database is stored on this machine
 
     class Facts(StaticPodFacts, frozen=True, kw_only=True):
-        here: bool = False  # this machine has the old database
+        downloaded: bool = msgspec.field(name="here", default=False)  # this machine has the old database
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         return self.Facts(
-            **msgspec.structs.asdict(super().probe(reader, step)), here=reader.local_file(step.params.file) is not None
+            **msgspec.structs.asdict(super().probe(reader, step)),
+            downloaded=reader.local_file(step.params.file) is not None,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        done = facts.here or not facts.before
+        done = facts.downloaded or not facts.old_data_saved
         return Done("the old database was downloaded") if done else Needed("needed to raise its revision")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        writer.download(step.node, f"{facts.old}/member/snap/db", step.params.file, timeout_s=SEND_S)
+        writer.download(step.node, f"{facts.old_data_path}/member/snap/db", step.params.file, timeout_s=SEND_S)
 
 
 class PutOldDataBack(HostStep):
@@ -421,11 +430,12 @@ class PutOldDataBack(HostStep):
         served: bool  # etcd ran on the restored data
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if not facts.before and not facts.beside:
+        if not facts.old_data_saved and not facts.has_staging_dir:
             return Done("the old data is in place")
-        if not facts.before:
+        if not facts.old_data_saved:
             return Needed("remove the restored copy")
-        why, stopped = "put the old data back", step.params.stopped
+        why = "put the old data back"
+        stopped = step.params.stopped
         return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stopped=stopped)
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:

@@ -19,6 +19,7 @@ from orchestrator.commands.etcd.restore.steps import (
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, HostError
+from orchestrator.kube.model import LeaseRenewal
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import encrypted_snapshot
@@ -72,7 +73,9 @@ def _wait_for_findings(
     """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
     probe = _ClusterProbe(app.read_only, changes, dead)
     clock = app.clock
-    end, stable_since, last = clock.now() + SETTLE_S, clock.now(), ""
+    deadline = clock.now() + SETTLE_S
+    stable_since = clock.now()
+    last_reported = ""
     while True:
         try:
             current = findings(probe())
@@ -80,43 +83,57 @@ def _wait_for_findings(
             remedy = f"to print this report again: {suggest.orchestrator('resume', run)}"
             text = f"the cluster could not be read: {err}"
             current = (Finding("ApiUnread", Severity.WARNING, CLUSTER, text, remedy, temporary=err.retryable),)
-        passing = [finding.text for finding in current if finding.temporary]
-        if passing:
+        temporary = [finding.text for finding in current if finding.temporary]
+        if temporary:
             stable_since = clock.now()
-            if passing[0] != last:
-                last = passing[0]
-                say(f"Waiting for the cluster to recover: {last}")
-        if clock.now() >= (end if passing else stable_since + STABLE_S):
+            if temporary[0] != last_reported:
+                last_reported = temporary[0]
+                say(f"Waiting for the cluster to recover: {last_reported}")
+        if clock.now() >= (deadline if temporary else stable_since + STABLE_S):
             return current
         clock.sleep(PAUSE_S)
 
 
+class _LeaseRenewals:
+    """Tracks which Leases have been renewed since they were first read. Those are not read again."""
+
+    def __init__(self, read: Callable[[str], LeaseRenewal | None]) -> None:
+        self._read = read
+        self._renewed: frozenset[str] = frozenset()
+        self.first: dict[str, float | None] = {}  # each Lease's renewal time at its first reading
+
+    def not_renewed(self, names: Iterable[str]) -> list[str]:
+        leases = {name: self._read(name) for name in names if name not in self._renewed}
+        times = {name: lease.at if lease else None for name, lease in leases.items()}
+        self.first = times | self.first
+        self._renewed |= renewed_leases(self.first, times)
+        return [name for name in leases if name not in self._renewed]
+
+
 class _ClusterProbe:
-    """Reads the cluster repeatedly. A lease that was renewed once is not read again."""
+    """Reads the cluster repeatedly."""
 
     def __init__(self, reader: ClusterReader, changes: diff.RestoreDiff, dead: tuple[str, ...]) -> None:
         self._reader = reader
         self._changes = changes
         self._dead = dead
-        self._first: dict[str, float | None] = {}
-        self._renewed: frozenset[str] = frozenset()
+        self._kubelets = _LeaseRenewals(reader.kubelet_lease)
+        self._leaders = _LeaseRenewals(reader.leader_lease)
 
     def __call__(self) -> RestoredCluster:
-        reader, nodes, volumes = self._reader, self._changes.nodes, self._changes.volumes
+        reader = self._reader
+        nodes = self._changes.nodes
+        volumes = self._changes.volumes
         current = reader.nodes()
-        names = [n.name for n in current if n.name not in self._dead]
-        # No node has a slash in its name.
-        leases = {name: reader.kubelet_lease(name) for name in names if name not in self._renewed}
-        leases |= {f"/{name}": reader.leader_lease(name) for name in LEADERS if f"/{name}" not in self._renewed}
-        renewals = {name: lease.at if lease else None for name, lease in leases.items()}
-        self._first = renewals | self._first
-        self._renewed |= renewed_leases(self._first, renewals)
+        unresponsive = self._kubelets.not_renewed(node.name for node in current if node.name not in self._dead)
+        # A component that runs without leader election has no Lease.
+        leaderless = [name for name in self._leaders.not_renewed(LEADERS) if self._leaders.first[name] is not None]
         return RestoredCluster(
             nodes=current,
             pods=reader.pods(),
             workloads=reader.workloads(),
-            silent=frozenset(names) - self._renewed,
-            still=tuple(n for n in LEADERS if f"/{n}" not in self._renewed and self._first[f"/{n}"] is not None),
+            unresponsive=frozenset(unresponsive),
+            leaderless=tuple(leaderless),
             dead=self._dead,
             nodes_lost=nodes.get(diff.LOST, ()),
             nodes_back=nodes.get(diff.BACK, ()),
@@ -132,7 +149,9 @@ def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
         try:
             facts = ForgetOldData().probe(app.read_only, steps[node])
         except HostError as err:
-            return OldDataShape(node, None, None, str(err))
-        return OldDataShape(node, facts.old or None, facts.before_bytes if facts.old else None, "")
+            return OldDataShape(node, path=None, size_bytes=None, why=str(err))
+        if not facts.old_data_path:
+            return OldDataShape(node, path=None, size_bytes=None, why="")
+        return OldDataShape(node, path=facts.old_data_path, size_bytes=facts.old_data_bytes, why="")
 
     return run_all(list(steps), read).values()

@@ -156,7 +156,7 @@ def test_replacement_waits_for_pods_that_the_node_controller_marked_unready(read
 
     missing = wait_for_pods(reader, "n1", clock, lambda _: None)
 
-    assert (clock.now() - began, "shop/web-1" in missing) == (waited_s, warns)
+    assert (clock.now() - began, "shop/web-1" in (missing or "")) == (waited_s, warns)
 
 
 def test_replacement_times_out_until_the_pods_are_back(cluster):

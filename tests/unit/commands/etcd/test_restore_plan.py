@@ -486,7 +486,7 @@ QUORUM = steps.step("restore.quorum", members=["cp-1", "cp-2"], revision=1500)
     ],
 )
 def test_quorum_needs_the_revision_and_equal_hashes(members, wrong):
-    problems = WaitForQuorum().probe(members, QUORUM).wrong
+    problems = WaitForQuorum().probe(members, QUORUM).problems
 
     assert all(word in problem for word, problem in zip(wrong, problems, strict=True))
 
@@ -494,7 +494,7 @@ def test_quorum_needs_the_revision_and_equal_hashes(members, wrong):
 def test_a_member_that_was_lost_before_is_not_waited_for():
     step = replace(QUORUM, params=msgspec.structs.replace(QUORUM.params, lost=("3",)))
 
-    assert WaitForQuorum().probe(Members(dead=(3,)), step).wrong == []
+    assert WaitForQuorum().probe(Members(dead=(3,)), step).problems == []
 
 
 @pytest.mark.parametrize(
@@ -505,7 +505,7 @@ def test_an_alarm_that_came_with_the_snapshot_is_cleared_where_there_is_room(ala
     members = Members()
     guarded = StepContext("run-1", QUORUM, None, FakeClock(), lambda *_: None, lambda: None)
 
-    WaitForQuorum().apply(members, QUORUM, WaitForQuorum.Facts(wrong=[], alarms=alarms, share=share), guarded)
+    WaitForQuorum().apply(members, QUORUM, WaitForQuorum.Facts(problems=[], alarms=alarms, quota_used=share), guarded)
 
     assert len(members.ran) == cleared
     assert all("alarm disarm" in script for script in members.ran)
@@ -531,7 +531,7 @@ def test_wait_for_quorum_quotes_an_etcd_that_has_exited():
     members = Members(dead=(3,))
     members.crash_log = "panic: no space left on device"
 
-    first, *_ = WaitForQuorum().probe(members, QUORUM).wrong
+    first, *_ = WaitForQuorum().probe(members, QUORUM).problems
 
     assert first.startswith("cp-2: ")
     assert "no space left on device" in first

@@ -63,11 +63,11 @@ WORKS = pod("x", ready=False, controller=OwnerRef("Job", "j", "batch/v1", "j"))
 @pytest.mark.parametrize(
     ("changes", "expected", "says"),
     [
-        ({"still": ("kube-scheduler",)}, [("NoLeader", True)], "kube-scheduler"),
+        ({"leaderless": ("kube-scheduler",)}, [("NoLeader", True)], "kube-scheduler"),
         ({"nodes": (AWAY,)}, [("NodeNotReady", True)], "NodeStatusUnknown"),
         ({"nodes": (node("n1", ready=False),)}, [("NodeNotReady", True)], "n1"),
-        ({"silent": frozenset({"n1"})}, [("NodeSilent", True)], "n1"),
-        ({"silent": frozenset({"n1"}), "nodes_back": ("n1",)}, [("NodeBack", True)], "n1"),
+        ({"unresponsive": frozenset({"n1"})}, [("NodeSilent", True)], "n1"),
+        ({"unresponsive": frozenset({"n1"}), "nodes_back": ("n1",)}, [("NodeBack", True)], "n1"),
         ({"nodes_back": ("n1",)}, [], ""),
         ({"nodes_lost": ("n2",)}, [("NodeUnknown", False)], "n2"),
         ({"nodes_lost": ("n1",)}, [], ""),  # its kubelet has registered it again

@@ -424,7 +424,17 @@ def test_matching_fresh_machine_has_no_problems():
 
     assert machine_problems(host, known(), ONE, "3.6.0") == ()
     assert machine_problems(parse_machine("cp-1", answer(name="CP-1.example.org")), known(), ONE, "") == ()
-    assert not any((host.own, host.set, host.snapshot, host.placed, host.member, host.ended, host.kubelet_runs))
+    assert not any(
+        (
+            host.claimed,
+            host.has_recovery_set,
+            host.has_snapshot,
+            host.files_installed,
+            host.has_member_dir,
+            host.finished,
+            host.kubelet_runs,
+        )
+    )
 
 
 def test_progress_of_a_rebuild_is_detected():
@@ -433,7 +443,17 @@ def test_progress_of_a_rebuild_is_detected():
         "cp-1", answer(heads=heads, service="active", manifests="./etcd.yaml", aside="./b.yaml\n./a.yaml")
     )
 
-    assert all((host.own, host.set, host.snapshot, host.placed, host.member, host.ended, host.kubelet_runs))
+    assert all(
+        (
+            host.claimed,
+            host.has_recovery_set,
+            host.has_snapshot,
+            host.files_installed,
+            host.has_member_dir,
+            host.finished,
+            host.kubelet_runs,
+        )
+    )
     assert (host.processes, host.manifests, host.aside) == (("etcd",), ("etcd",), ("a", "b"))
 
 

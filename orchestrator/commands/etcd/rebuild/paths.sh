@@ -2,11 +2,14 @@
 # a machine is listed in `$mark` first. `resume` recognizes the plan's own files by that list, and `undo` removes
 # them. A rebuild creates kubeadm's default paths: `recovery_set.why_not_rebuilt` refuses sets with others.
 . ./cluster/facts/places.sh
-programs='etcd kube-apiserver kube-controller-manager kube-scheduler'
+components='etcd kube-apiserver kube-controller-manager kube-scheduler'
 use_rebuild() {
   use_plan "$1"
   data=$(readlink -m -- "$2")  # it may be a link to another disk
-  mark=$state/rebuilt-$plan here=$state/$plan config=$state/$plan/files/kubeadm.yaml
-  if mountpoint -q "$data"; then stage=$data/.rebuild-$plan kept=$data/.rebuilt-$plan; else
-    stage=$data.rebuild-$plan kept=$data.rebuilt-$plan; fi
+  mark=$state/rebuilt-$plan work_dir=$state/$plan config=$state/$plan/files/kubeadm.yaml
+  if mountpoint -q "$data"; then
+    staged_data=$data/.rebuild-$plan kept_data=$data/.rebuilt-$plan
+  else
+    staged_data=$data.rebuild-$plan kept_data=$data.rebuilt-$plan
+  fi
 }
