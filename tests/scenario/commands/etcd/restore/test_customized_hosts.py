@@ -46,7 +46,7 @@ def behind_a_symlink(tmp_path, target=""):
     host.path("/var/ssd").mkdir()
     host.data.rename(host.path("/var/ssd/etcd"))
     host.data.symlink_to("../ssd/etcd")
-    plane = control_plane(described(host), ("198.18.0.1", ""), api_serves=False, apart=False)
+    plane = control_plane(described(host), ("198.18.0.1", ""), api_serves=False, is_stacked=True)
     restored.plan = restore_plan([plane], source="cp-1", target=target)
     return restored
 
