@@ -311,7 +311,7 @@ def test_snapshot_of_a_newer_etcd_is_refused(desk, down):
 
     err = desk.refuses()
 
-    assert "(cp-1): etcd v3.6." in str(err)
+    assert "NewerSnapshot (cp-1, cp-2, cp-3)" in str(err)
     assert "3.7.0" in str(err)
     assert "upgrade" in str(err)
 
