@@ -34,7 +34,7 @@ def _state(tmp_path, monkeypatch):
 def key_test(snapshot, file):
     directories = (gobuild.etcd(versions.KUBERNETES[VERSION].etcd), programs.control_plane(VERSION))
     verified = VerifiedSnapshot(snapshot, str(snapshot), examine(snapshot), None)
-    location = ServerLocation(here=True, programs=directories)
+    location = ServerLocation(here=True, binary_dirs=directories)
     return try_keys(this_machine(SystemClock()), verified, location, check.stored_in_snapshot(snapshot), str(file))
 
 

@@ -17,16 +17,21 @@ from orchestrator.maintenance.etcd.status import survey
 
 def maintenance_order(etcd: Etcd) -> tuple[str, ...]:
     """Return the members' nodes, the leader's last. Refuse if a member does not respond, or its node is unknown."""
-    order = []
+    leaders = []
+    followers = []
     for member in etcd.facts.members:
-        status, node = etcd.facts.answered.get(member.id), etcd.node_of(member)
+        status = etcd.facts.answered.get(member.id)
+        node = etcd.node_of(member)
         if not status or not node or not etcd.hosts[node].tools.get("etcdctl"):
             why = f"is on {node or 'an unknown node'}, which has no etcdctl" if status else "does not respond"
             raise Refused(f"etcd member {member.label} {why}", remedy=suggest.orchestrator("etcd status"))
-        order.append((status.leader == status.id, node))
-    if not order:
+        if status.is_leader:
+            leaders.append(node)
+        else:
+            followers.append(node)
+    if not etcd.facts.members:
         raise Refused("no etcd member responds", remedy=suggest.orchestrator("etcd status"))
-    return tuple(node for _, node in sorted(order))
+    return (*sorted(followers), *sorted(leaders))
 
 
 def defragment(app: Connection, *, share: float, min_bytes: int) -> Plan:
@@ -35,21 +40,22 @@ def defragment(app: Connection, *, share: float, min_bytes: int) -> Plan:
 
 
 def disarm(app: Connection, say: Callable[[str], None]) -> Plan:
+    """Return the plan that clears a NOSPACE alarm. Refuse other alarms, which mean that data is corrupt."""
     etcd = survey(app)
-    others = [alarm for alarm in etcd.facts.alarms if not alarm.startswith(NOSPACE)]
-    if others:
+    other_alarms = [alarm for alarm in etcd.facts.alarms if not alarm.startswith(NOSPACE)]
+    if other_alarms:
         # Source: etcd, `corrupt.go`: the alarm is for member 0 if no majority has the same data.
-        no_majority = any(alarm.endswith(" 0") for alarm in others)
-        replace = suggest.orchestrator("etcd replace-member NODE")
+        no_majority = any(alarm.endswith(" 0") for alarm in other_alarms)
+        replace_member = suggest.orchestrator("etcd replace-member NODE")
         if no_majority:
             raise Refused(
-                f"etcd raised the alarm {', '.join(others)}: the members' data differs, and no majority agrees",
+                f"etcd raised the alarm {', '.join(other_alarms)}: the members' data differs, and no majority agrees",
                 remedy=f"restore a snapshot: {suggest.orchestrator('etcd restore last')}\n"
-                f"or, if only one member is wrong, replace it: {replace}",
+                f"or, if only one member is wrong, replace it: {replace_member}",
             )
         raise Refused(
-            f"etcd raised the alarm {', '.join(others)}: that member's data differs from the others'",
-            remedy=f"replace that member: {replace}",
+            f"etcd raised the alarm {', '.join(other_alarms)}: that member's data differs from the others'",
+            remedy=f"replace that member: {replace_member}",
         )
     if not etcd.facts.alarms:
         return Plan("disarm", "clear etcd's NOSPACE alarm", ())

@@ -1,10 +1,10 @@
-"""`etcd`."""
+"""The commands, permissions and kinds of runs of `etcd`."""
 
 from orchestrator.features import Command, Feature, Run, Verification
 from orchestrator.kube import permissions as need
 
-#: Not part of the role for backups.
-_OUTCOME = need.only_with("restore", *need.COMPARISON, *need.PROBE)
+#: Needed to check the cluster after a restore. The role for backups does not include them.
+_RESTORE_PERMISSIONS = need.only_with("restore", *need.COMPARISON, *need.PROBE)
 
 FEATURE = Feature(
     commands=(
@@ -28,7 +28,7 @@ FEATURE = Feature(
         Command("etcd defrag", "Defragment etcd, one member at a time", "commands.etcd.cli:defrag"),
         Command("etcd disarm", "Free space and clear the NOSPACE alarm", "commands.etcd.cli:disarm"),
     ),
-    permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM, *_OUTCOME)},
+    permissions={"etcd": (*need.rules("", "nodes", "get list"), *need.LEASE, *need.KUBEADM, *_RESTORE_PERMISSIONS)},
     runs={
         "backup": Run(undo="maintenance.backups.plan:undo", resume="commands.etcd.backup.monitoring:resume"),
         "restore": Run(

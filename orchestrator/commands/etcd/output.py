@@ -12,8 +12,8 @@ from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import ago, bullets, columns, count, day, wrapped
 from orchestrator.text import size
 
-_LABEL = 14
-_HEAD = ("NODE", "MEMBER", "ID", "ROLE", "VERSION", "HEALTH", "SIZE", "IN USE", "QUOTA", "RAFT INDEX")
+_LABEL_WIDTH = 14
+_COLUMNS = ("NODE", "MEMBER", "ID", "ROLE", "VERSION", "HEALTH", "SIZE", "IN USE", "QUOTA", "RAFT INDEX")
 _PEER_FILES = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file")
 
 
@@ -23,7 +23,7 @@ _PEER_FILES = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file")
 def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     """Format the status. With several responding members, the details of their hosts need `verbose`."""
     cluster = f"etcd of cluster {etcd.cluster}" if etcd.cluster else "etcd"
-    lines = wrapped(f"{cluster}: {_verdict(etcd)}", 2)
+    lines = wrapped(f"{cluster}: {_health_summary(etcd)}", 2)
     if etcd.external:
         through = f" (queried from {etcd.through})" if etcd.through else ""
         lines += wrapped(f"External etcd: {etcd.external}{through}", 2)
@@ -37,7 +37,7 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     hosts = [host for host in etcd.hosts.values() if host.how]
     shown = hosts if verbose or len(hosts) == 1 else [host for host in hosts if not host.status]
     for host in shown:
-        lines += ["", *_host(host, etcd.at)]
+        lines += ["", *_host_details(host, etcd.at)]
     if len(shown) < len(hosts):
         lines += ["", "Add -v for addresses, certificates, data directories and latencies."]
     return "\n".join(lines)
@@ -61,12 +61,12 @@ def _duplicate_manifests(etcd: Etcd) -> Iterator[str]:
             yield f"{host.node}: {file} is a second manifest for {component}"
 
 
-def _verdict(etcd: Etcd) -> str:
+def _health_summary(etcd: Etcd) -> str:
     """Summarize the members' health. If no member responds, say where etcd is installed."""
     if members := etcd.facts.members:
         healthy = [m for m in members if m.id in etcd.facts.answered and not etcd.facts.health_of(m)]
         # A member that was started with --force-new-cluster keeps the cluster's ID, and is healthy on its own.
-        leaders = [m.label for m in healthy if etcd.facts.answered[m.id].leader == m.id]
+        leaders = [m.label for m in healthy if etcd.facts.answered[m.id].is_leader]
         if len(leaders) > 1:
             return f"split brain: {' and '.join(leaders)} each act as the leader"
         return f"{len(healthy)} of {count(len(members), 'member')} healthy"
@@ -76,8 +76,8 @@ def _verdict(etcd: Etcd) -> str:
         ("running on", [name for name, _ in etcd.running]),
         ("stopped on", [name for name, host in etcd.hosts.items() if host.how == "stopped"]),
     )
-    places = [f"{state} {', '.join(names)}" for state, names in states if names]
-    return "; ".join(["no member responds", *places]) if places else "no member found on these hosts"
+    locations = [f"{state} {', '.join(names)}" for state, names in states if names]
+    return "; ".join(["no member responds", *locations]) if locations else "no member found on these hosts"
 
 
 def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:
@@ -85,11 +85,12 @@ def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:
     optional = ["RAFT INDEX", "ID", "QUOTA", "VERSION", "IN USE"]
     if all(etcd.node_of(member) == member.name for member in members):
         optional.insert(0, "MEMBER")
-    return columns(_HEAD, (_row(etcd, member) for member in members), optional=optional, wide=wide)
+    return columns(_COLUMNS, (_row(etcd, member) for member in members), optional=optional, wide=wide)
 
 
 def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
-    status, node = etcd.facts.answered.get(member.id), etcd.node_of(member) or "-"
+    status = etcd.facts.answered.get(member.id)
+    node = etcd.node_of(member) or "-"
     identity = (node, member.name or "(never started)", f"{member.id:x}")
     if status is None:
         health = "other cluster" if member in etcd.facts.strays else "unreachable"
@@ -98,13 +99,16 @@ def _row(etcd: Etcd, member: Member) -> tuple[str, ...]:
     health = "healthy"
     if problem:
         health = "alarm" if serves(problem) else "unhealthy"
-    role = "learner" if status.learner else "leader" if status.leader == status.id else "follower"
+    role = "leader" if status.is_leader else "follower"
+    if status.learner:
+        role = "learner"
     sizes = (size(status.db_size_bytes), size(status.in_use_bytes), size(status.limit_bytes))
     return (*identity, role, status.version, health, *sizes, str(status.raft_index))
 
 
-def _host(host: EtcdHost, at: float) -> Iterator[str]:
-    flags, manifest = host.flags, host.manifest
+def _host_details(host: EtcdHost, at: float) -> Iterator[str]:
+    flags = host.flags
+    manifest = host.manifest
     stopped = host.how == "stopped"
     yield f"{host.node}  ({host.how}{', etcd ' + host.version if host.version else ''})"
     rows = [
@@ -126,23 +130,26 @@ def _host(host: EtcdHost, at: float) -> Iterator[str]:
     ]
     for label, text in rows:
         if text:
-            yield from wrapped(f"  {label:<{_LABEL}}{text}", _LABEL + 2)
+            yield from wrapped(f"  {label:<{_LABEL_WIDTH}}{text}", _LABEL_WIDTH + 2)
 
 
 def _expiry(host: EtcdHost, at: float) -> str:
-    end = host.certificate_expires
-    if end is None:
+    expires = host.certificate_expires
+    if expires is None:
         return ""
-    return f"(expires {day(end)}, in {ago(end - at)})" if end > at else f"(EXPIRED {day(end)}, {ago(at - end)} ago)"
+    if expires > at:
+        return f"(expires {day(expires)}, in {ago(expires - at)})"
+    return f"(EXPIRED {day(expires)}, {ago(at - expires)} ago)"
 
 
 def _data(host: EtcdHost) -> str:
-    place = host.place
-    if place is None:
+    data_dir = host.place
+    if data_dir is None:
         return ""
-    mount = "a mount point" if place.mount else f"on {place.disk.mount}"
-    free = f"{size(place.disk.free_bytes)} of {size(place.disk.size_bytes)} free"
-    return f"{place.path} ({size(place.size_bytes)}, {mount}, {free}; owner {place.owner}, mode {place.mode})"
+    mount = "a mount point" if data_dir.mount else f"on {data_dir.disk.mount}"
+    free = f"{size(data_dir.disk.free_bytes)} of {size(data_dir.disk.size_bytes)} free"
+    permissions = f"owner {data_dir.owner}, mode {data_dir.mode}"
+    return f"{data_dir.path} ({size(data_dir.size_bytes)}, {mount}, {free}; {permissions})"
 
 
 def _latency(host: EtcdHost) -> str:
@@ -252,13 +259,14 @@ def _member_shape(etcd: Etcd, member: Member) -> EtcdMemberShape:
         id=f"{member.id:x}",
         node=etcd.node_of(member),
         health=etcd.facts.health_of(member),
-        leader=status is not None and status.leader == status.id,
+        leader=status is not None and status.is_leader,
         quota_bytes=status.limit_bytes if status else None,
     )
 
 
 def _host_shape(host: EtcdHost) -> EtcdHostShape:
-    flags, place = host.flags, host.place
+    flags = host.flags
+    data_dir = host.place
 
     def urls(name: str) -> list[str]:
         return [url for url in flags.get(name, "").split(",") if url]
@@ -275,11 +283,11 @@ def _host_shape(host: EtcdHost) -> EtcdHostShape:
         peer_cert_file=flags.get("peer-cert-file", ""),
         peer_key_file=flags.get("peer-key-file", ""),
         peer_ca_file=flags.get("peer-trusted-ca-file", ""),
-        data_dir=place.path if place else flags.get("data-dir", ""),
+        data_dir=data_dir.path if data_dir else flags.get("data-dir", ""),
         wal_dir=flags.get("wal-dir", ""),
-        mount=bool(place and place.mount),
-        free_bytes=place.disk.free_bytes if place else None,
-        size_bytes=place.size_bytes if place else None,
+        mount=bool(data_dir and data_dir.mount),
+        free_bytes=data_dir.disk.free_bytes if data_dir else None,
+        size_bytes=data_dir.size_bytes if data_dir else None,
         tools=sorted(host.tools),
         latency_s=host.took_s,
         defragmented=iso(host.defragmented_at),

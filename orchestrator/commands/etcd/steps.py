@@ -56,7 +56,8 @@ class Defragment(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = parse_host(step.node, reader.ask(step.node, ETCD_HOST))
-        status, facts = host.status, read_members(reader, step.params.members)
+        status = host.status
+        facts = read_members(reader, step.params.members)
         problems = find_problems(facts) if len(facts.members) > 1 else ()
         if not facts.members and len(step.params.members) > 1:
             problems = ("no member lists the others",)
@@ -74,8 +75,8 @@ class Defragment(Converge):
             return _not_responding(step.node)
         unused = facts.size - facts.in_use
         before = recorded(history, step.id, self.Facts)
-        done = before is not None and before.at != facts.at
-        if step.params.always and done:
+        defragmented_by_this_run = before is not None and before.at != facts.at
+        if step.params.always and defragmented_by_this_run:
             return Done(f"{size(facts.size)} now")
         if not step.params.always and unused <= max(step.params.share * facts.size, step.params.bytes):
             return Done(f"{size(unused)} of {size(facts.size)} unused")
@@ -102,8 +103,8 @@ class Compact(Converge):
         compacted: int | None  # the revision of the last compaction; None if the member does not respond
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        known = parse_hash(reader.ask(step.node, ETCD_HASH, "0"))
-        return self.Facts(compacted=known.compact_revision if known else None)
+        response = parse_hash(reader.ask(step.node, ETCD_HASH, "0"))
+        return self.Facts(compacted=response.compact_revision if response else None)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.compacted is None:
@@ -162,9 +163,9 @@ def _not_responding(node: str) -> Blocked:
     return Blocked(f"the etcd member on {node} does not respond", str(suggest.orchestrator("etcd status")))
 
 
-def _etcdctl(writer: ClusterWriter, step: Step[Any], script: str, words: Sequence[str]) -> None:
+def _etcdctl(writer: ClusterWriter, step: Step[Any], script: str, args: Sequence[str]) -> None:
     timeout_s = step.timeout_s or 0.0
-    argv = invocation(script, timeout=f"{timeout_s:.0f}s", arguments=words)
+    argv = invocation(script, timeout=f"{timeout_s:.0f}s", arguments=args)
     remedy = f"check etcd's log on {step.node} with crictl logs or journalctl -u etcd"
     run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
     drop_cached_facts(writer, *getattr(step.params, "members", ()))  # every host reported on all members

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -17,10 +18,19 @@ AT_ONCE = 8
 
 @dataclass(frozen=True, slots=True)
 class StoredSnapshot:
+    """The copy of a snapshot at one destination."""
+
     record: Record
     url: str
     file: str  # the file name of its record there
     wrong: str = ""  # how its files differ from the record; "" if all exist and have the right size
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.wrong
+
+    def is_copy_of(self, record: Record) -> bool:
+        return self.record.name == record.name and self.record.sha256 == record.sha256
 
     @property
     def files(self) -> tuple[str, ...]:
@@ -40,6 +50,12 @@ class Catalogue:
     unrecorded: tuple[StoreEntry, ...] = ()
 
 
+def all_copies(catalogues: Iterable[Catalogue]) -> Iterator[StoredSnapshot]:
+    """Yield the snapshots of one destination after another."""
+    for catalogue in catalogues:
+        yield from catalogue.snapshots
+
+
 def read(store: ReadOnlyStore) -> Catalogue:
     """Read all records of a destination, and compare them with its files."""
     files = store.names()
@@ -47,27 +63,35 @@ def read(store: ReadOnlyStore) -> Catalogue:
     record_files = [name for name in sizes if name.endswith(records.RECORD)]
     with ThreadPoolExecutor(AT_ONCE, "catalogue") as pool:
         results = list(pool.map(lambda name: _read_record(store, name), record_files))
-    valid = [(name, result) for name, result in zip(record_files, results, strict=True) if isinstance(result, Record)]
-    snapshots = (StoredSnapshot(record, store.url, name, _problem(record, sizes)) for name, record in valid)
-    recorded = {part.file for _, record in valid for part in record.files}
+    snapshots = []
+    invalid_records = []
+    recorded: set[str] = set()
+    for name, result in zip(record_files, results, strict=True):
+        if isinstance(result, SnapshotInvalid):
+            invalid_records.append((name, str(result)))
+        elif result is not None:
+            snapshots.append(StoredSnapshot(result, store.url, name, _problem(result, sizes)))
+            recorded.update(part.file for part in result.files)
     others = [file for file in files if file.name not in recorded]
-    foreign = (f for f in others if not records.is_snapshot_name(f.name) and looks_like_snapshot(f.name))
+    foreign = (file for file in others if not records.is_snapshot_name(file.name) and looks_like_snapshot(file.name))
     return Catalogue(
         store.url,
         snapshots=tuple(sorted(snapshots, key=lambda s: (-s.record.at, s.record.name))),
-        unread=tuple(result for result in results if isinstance(result, tuple)),
-        strays=tuple(sorted(f.name for f in others if records.DATA in f.name or records.RECOVERY in f.name)),
-        unrecorded=tuple(sorted(foreign, key=lambda f: (-f.modified, f.name))),
+        unread=tuple(invalid_records),
+        strays=tuple(
+            sorted(file.name for file in others if records.DATA in file.name or records.RECOVERY in file.name)
+        ),
+        unrecorded=tuple(sorted(foreign, key=lambda file: (-file.modified, file.name))),
     )
 
 
-def _read_record(store: ReadOnlyStore, name: str) -> Record | tuple[str, str] | None:
-    """Return a record, or its name and why it is not valid; None for a JSON file from another tool."""
+def _read_record(store: ReadOnlyStore, name: str) -> Record | SnapshotInvalid | None:
+    """Return a record, or the error if it is not valid; None for a JSON file from another tool."""
     try:
         content = store.get_bytes(name)
         return records.decode(content, name, store.url) if records.is_record(content) else None
     except SnapshotInvalid as err:
-        return name, str(err)
+        return err
 
 
 def _problem(record: Record, sizes: dict[str, int]) -> str:

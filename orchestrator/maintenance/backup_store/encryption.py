@@ -38,9 +38,9 @@ def pack(
     """
     keys = [parse_recipient(text) for text in recipients]
     digest = hashlib.sha256()
-    with _open(source) as file, _WrittenFile(target) as sink:
+    with _open(source) as file, _OutputFile(target) as sink:
         pieces = _hashed(_read(file), digest)
-        reader = _Pieces(pieces if level is None else _compress(pieces, file, level))
+        reader = _IteratorReader(pieces if level is None else _compress(pieces, file, level))
         if keys:
             _encrypt(reader, sink, keys, source)
         else:
@@ -88,13 +88,13 @@ def unpack(
 
     The target is a new file, or an open and empty one, such as one in memory.
     """
-    with _WrittenFile(target, source=source, limit_bytes=limit_bytes) as sink, _open(source) as file:
+    with _OutputFile(target, source=source, limit_bytes=limit_bytes) as sink, _open(source) as file:
         encrypted = file.read(max(map(len, ENCRYPTED))).startswith(ENCRYPTED)
         file.seek(0)
         keys = read_identities(source, identities) if encrypted else []
         writer = _Decompressor(sink, source) if compressed else sink
         if encrypted:
-            _decrypt(_Pieces(_read(file)), writer, keys, source)
+            _decrypt(_IteratorReader(_read(file)), writer, keys, source)
         else:
             for piece in _read(file):
                 writer.write(piece)
@@ -104,7 +104,7 @@ def unpack(
 
 
 def decrypt_to_memory(source: Path, identities: Sequence[Path], limit_bytes: int) -> IO[bytes]:
-    """Like `unseal`, but return a file in memory. The file name determines whether `source` is compressed."""
+    """Like `unpack`, but return a file in memory. The file name determines whether `source` is compressed."""
     memory = memory_file()
     try:
         compressed = ".zst" in source.suffixes[-2:]
@@ -124,6 +124,7 @@ def memory_file() -> IO[bytes]:
 
 
 def measure(path: Path) -> Part:
+    """Return the name, size and SHA-256 of a file."""
     with path.open("rb") as file:
         sha256 = hashlib.file_digest(file, "sha256").hexdigest()
         return Part(file=path.name, size_bytes=os.fstat(file.fileno()).st_size, sha256=sha256)
@@ -132,7 +133,7 @@ def measure(path: Path) -> Part:
 # ---- streams ----------------------------------------------------------------------------------------------------
 
 
-class _WrittenFile:
+class _OutputFile:
     """A file that is written, counted and hashed. Unless it is finished, it is deleted at the end of the block.
 
     pyrage replaces any exception of a callback, even KeyboardInterrupt, with its own: `failure` keeps the first one.
@@ -141,8 +142,8 @@ class _WrittenFile:
 
     def __init__(self, target: Path | IO[bytes], *, source: Path | None = None, limit_bytes: int | None = None) -> None:
         self.failure: BaseException | None = None
-        self._into = None if isinstance(target, Path) else target.fileno()
-        self._path = target if isinstance(target, Path) else Path(f"/dev/fd/{self._into}")
+        self._target_fd = None if isinstance(target, Path) else target.fileno()
+        self._path = target if isinstance(target, Path) else Path(f"/dev/fd/{self._target_fd}")
         self._source = source
         self._limit_bytes = limit_bytes
         self._size_bytes = 0
@@ -153,14 +154,14 @@ class _WrittenFile:
     def __enter__(self) -> Self:
         try:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-            self._fd = os.open(self._path, flags, 0o600) if self._into is None else os.dup(self._into)
+            self._fd = os.open(self._path, flags, 0o600) if self._target_fd is None else os.dup(self._target_fd)
         except OSError as err:
             raise _unwritable(self._path, err) from err
         return self
 
     def __exit__(self, *exception: object) -> None:
         os.close(self._fd)
-        if not self._finished and self._into is None:
+        if not self._finished and self._target_fd is None:
             self._path.unlink(missing_ok=True)
 
     def write(self, piece: bytes) -> int:
@@ -189,7 +190,7 @@ class _WrittenFile:
 
     def finish(self) -> Part:
         """Sync the file and its directory to the disk, and keep the file."""
-        if self._into is None:
+        if self._target_fd is None:
             try:
                 fsync_file(self._fd)
                 fsync_directory(self._path.parent)
@@ -200,7 +201,9 @@ class _WrittenFile:
 
 
 class _Decompressor:
-    def __init__(self, sink: _WrittenFile, source: Path) -> None:
+    """A writable file that decompresses one zstd frame into `sink`. `failure` is as in `_OutputFile`."""
+
+    def __init__(self, sink: _OutputFile, source: Path) -> None:
         zstd = import_zstd()
         self.failure: BaseException | None = None
         self._error = zstd.ZstdError
@@ -238,8 +241,8 @@ class _Decompressor:
         return SnapshotInvalid(f"{self._source}: {why}", remedy=_DOWNLOAD_AGAIN)
 
 
-class _Pieces(io.RawIOBase):
-    """A readable file over an iterator of pieces. `failure` keeps the first exception, as in `_WrittenFile`."""
+class _IteratorReader(io.RawIOBase):
+    """A readable file over an iterator of pieces. `failure` keeps the first exception, as in `_OutputFile`."""
 
     def __init__(self, pieces: Iterator[bytes]) -> None:
         self.failure: BaseException | None = None
@@ -305,21 +308,23 @@ def _unwritable(path: Path, err: OSError, *, written: int = 0) -> StoreError:
 # ---- age --------------------------------------------------------------------------------------------------------
 
 
-def _encrypt(reader: _Pieces, sink: _WrittenFile, keys: Sequence[Recipient], source: Path) -> None:
+def _encrypt(reader: _IteratorReader, sink: _OutputFile, keys: Sequence[Recipient], source: Path) -> None:
     try:
         pyrage.encrypt_io(reader, sink, keys)
     except (pyrage.EncryptError, OSError) as err:
-        _raise_first(reader, sink)
+        _raise_original_error(reader, sink)
         raise SnapshotInvalid(f"cannot encrypt {source}: {err}", remedy="check the recipients, and try again") from err
 
 
-def _decrypt(reader: _Pieces, writer: _WrittenFile | _Decompressor, keys: Sequence[Identity], source: Path) -> None:
+def _decrypt(
+    reader: _IteratorReader, writer: _OutputFile | _Decompressor, keys: Sequence[Identity], source: Path
+) -> None:
     # Source: age-encryption.org/v1, "Payload": each chunk is authenticated before it is written, and the last is
     # marked.
     try:
         pyrage.decrypt_io(reader, writer, keys)
     except (pyrage.DecryptError, OSError) as err:  # OSError if the file is damaged after its header
-        _raise_first(reader, writer)
+        _raise_original_error(reader, writer)
         if "No matching keys" in str(err):
             raise SnapshotInvalid(
                 f"{source} is encrypted, and no identity matches ({len(keys)} tried)",
@@ -330,7 +335,7 @@ def _decrypt(reader: _Pieces, writer: _WrittenFile | _Decompressor, keys: Sequen
         ) from err
 
 
-def _raise_first(*streams: _Pieces | _WrittenFile | _Decompressor) -> None:
+def _raise_original_error(*streams: _IteratorReader | _OutputFile | _Decompressor) -> None:
     """Raise the exception that pyrage replaced, if there was one."""
     for stream in streams:
         if stream.failure is not None:

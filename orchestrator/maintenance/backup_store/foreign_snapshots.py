@@ -20,7 +20,7 @@ from orchestrator.maintenance.backup_store.keys import ENCRYPTED
 
 #: No database is larger. Source: etcd, "System limits": 8 GiB is the suggested maximum.
 LIMIT_BYTES = 64 << 30
-_ZSTD = b"\x28\xb5\x2f\xfd"
+_ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 _Opener = Callable[[Path], gzip.GzipFile | bz2.BZ2File | lzma.LZMAFile]
 #: First bytes of a compressed file -> the function that opens it.
 _OPENERS: Mapping[bytes, _Opener] = {
@@ -30,17 +30,18 @@ _OPENERS: Mapping[bytes, _Opener] = {
 }
 #: First bytes of an archive -> the command that unpacks it.
 _ARCHIVES = {b"PK\x03\x04": "unzip", b"7z\xbc\xaf\x27\x1c": "7z x"}
-_SNAPSHOT = re.compile(r"\.(db|snap|snapshot|bak|backup)(\.|$)|etcd|snapshot", re.IGNORECASE)
-_OTHER = re.compile(r"\.(json|ya?ml|txt|log|sh|py|md|part|tmp|sum|sig|asc|md5|sha\d+(sum)?)$", re.IGNORECASE)
+_SNAPSHOT_NAME = re.compile(r"\.(db|snap|snapshot|bak|backup)(\.|$)|etcd|snapshot", re.IGNORECASE)
+_UNRELATED_SUFFIX = re.compile(r"\.(json|ya?ml|txt|log|sh|py|md|part|tmp|sum|sig|asc|md5|sha\d+(sum)?)$", re.IGNORECASE)
 
 
 def looks_like_snapshot(name: str) -> bool:
     """Guess from a file name whether the file is a snapshot."""
-    return bool(_SNAPSHOT.search(name)) and not _OTHER.search(name)
+    return bool(_SNAPSHOT_NAME.search(name)) and not _UNRELATED_SUFFIX.search(name)
 
 
 def is_packed(path: Path) -> bool:
-    return _first_bytes(path).startswith((*ENCRYPTED, *_OPENERS, *_ARCHIVES, _ZSTD))
+    """Return whether a file is encrypted, compressed or an archive."""
+    return _first_bytes(path).startswith((*ENCRYPTED, *_OPENERS, *_ARCHIVES, _ZSTD_MAGIC))
 
 
 def _first_bytes(path: Path) -> bytes:
@@ -50,20 +51,20 @@ def _first_bytes(path: Path) -> bytes:
 
 def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path:
     """Decrypt and decompress a file into `directory`. Return the new file, or `path` if it is plain."""
-    first = _first_bytes(path)
+    header = _first_bytes(path)
     plain = directory / f"{path.name}.plain"
-    if first.startswith(ENCRYPTED):
+    if header.startswith(ENCRYPTED):
         if not identities:
             raise BadUsage(f"{path} is encrypted", remedy="pass the private key with --identity FILE")
         encryption.unpack(path, plain, compressed=False, identities=identities, limit_bytes=LIMIT_BYTES)
         return unpack(plain, directory)
-    if first.startswith(_ZSTD):
+    if header.startswith(_ZSTD_MAGIC):
         encryption.unpack(path, plain, compressed=True, identities=(), limit_bytes=LIMIT_BYTES)
         return plain
-    for start, tool in _ARCHIVES.items():
-        if first.startswith(start):
+    for magic, tool in _ARCHIVES.items():
+        if header.startswith(magic):
             raise BadUsage(f"{path} is an archive", remedy=f"extract the snapshot first: {tool} {path}")
-    opener = next((opener for start, opener in _OPENERS.items() if first.startswith(start)), None)
+    opener = next((opener for magic, opener in _OPENERS.items() if header.startswith(magic)), None)
     if opener is None:
         return path
     save(_decompress(path, opener), plain)

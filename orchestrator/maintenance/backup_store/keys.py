@@ -15,9 +15,9 @@ from orchestrator.text import decode_text
 
 #: The beginning of encrypted files. Source: age-encryption.org/v1, "The header" and "ASCII armor".
 ENCRYPTED = (b"age-encryption.org/v1\n", b"-----BEGIN AGE ENCRYPTED FILE-----")
-_IDENTITY = "AGE-SECRET-KEY-1"
+_AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
 _PKCS8 = b"-----BEGIN PRIVATE KEY-----"
-_SECRET = ("AGE-SECRET-KEY-", "AGE-PLUGIN-", "-----BEGIN")
+_PRIVATE_KEY_PREFIXES = ("AGE-SECRET-KEY-", "AGE-PLUGIN-", "-----BEGIN")
 #: The longest identity file, with an RSA key of 16384 bits, has 13 KB.
 _MAX_IDENTITY_BYTES = 1 << 20
 
@@ -36,7 +36,10 @@ def check_recipients(texts: Sequence[str]) -> tuple[str, ...]:
     """
     keys: list[str] = []
     for text in texts:
-        keys += _read_recipients(Path(text[1:])) if text.startswith("@") else [_check_recipient(text, "--recipient")]
+        if text.startswith("@"):
+            keys += _read_recipients(Path(text[1:]))
+        else:
+            keys.append(_check_recipient(text, "--recipient"))
     return tuple(dict.fromkeys(keys))
 
 
@@ -45,14 +48,14 @@ def parse_recipient(text: str) -> Recipient:
 
 
 def _check_recipient(text: str, where: str) -> str:
-    words = text.split()
-    if text.strip().startswith(_SECRET):
+    fields = text.split()
+    if text.strip().startswith(_PRIVATE_KEY_PREFIXES):
         raise BadUsage(
             f"{where}: this is a private key, but a recipient must be a public key",
             remedy="use the output of `age-keygen -y FILE`, or the .pub file of an SSH key",
         )
-    shown = " ".join(words)[:40]
-    key = " ".join(words[:2]) if shown.startswith("ssh-") else " ".join(words)
+    shown = " ".join(fields)[:40]
+    key = " ".join(fields[:2]) if shown.startswith("ssh-") else " ".join(fields)
     key = key.lower() if key.isupper() else key  # Source: BIP 173: upper or lower case, never both
     try:
         parse_recipient(key)
@@ -82,6 +85,7 @@ def _read_recipients(path: Path) -> list[str]:
 
 
 def read_identities(source: Path, paths: Sequence[Path]) -> list[Identity]:
+    """Read the private keys in `paths`. `source` is the encrypted file, for the error message."""
     if not paths:
         raise SnapshotInvalid(
             f"{source} is encrypted, but no identity was given",
@@ -92,13 +96,16 @@ def read_identities(source: Path, paths: Sequence[Path]) -> list[Identity]:
 
 def _identities_in(path: Path) -> list[Identity]:
     content = _read_secret(path)
+    # Normalize the encoding and line endings, which an editor may have changed.
     with contextlib.suppress(UnicodeDecodeError):
         content = "\n".join([*decode_text(content).strip().splitlines(), ""]).encode()
     try:
         if content.startswith(b"-----BEGIN") and not content.startswith(ENCRYPTED):
             return [pyrage.ssh.Identity.from_buffer(_to_openssh(content) if content.startswith(_PKCS8) else content)]
         lines = [line.strip() for line in content.decode("ascii", errors="replace").splitlines()]
-        if identities := [pyrage.x25519.Identity.from_str(line) for line in lines if line.startswith(_IDENTITY)]:
+        if identities := [
+            pyrage.x25519.Identity.from_str(line) for line in lines if line.startswith(_AGE_IDENTITY_PREFIX)
+        ]:
             return identities
     except (pyrage.IdentityError, ValueError, TypeError) as err:  # the last two come from `_to_openssh`
         raise BadUsage(
@@ -117,7 +124,8 @@ def _to_openssh(content: bytes) -> bytes:
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
 
     key = serialization.load_pem_private_key(content, None)
-    form, plain = serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+    form = serialization.PrivateFormat.OpenSSH
+    plain = serialization.NoEncryption()
     return key.private_bytes(serialization.Encoding.PEM, form, plain)
 
 

@@ -26,13 +26,16 @@ ENDINGS = ("", ".zst", ".age", ".zst.age")
 #: Why a snapshot was taken. Those that begin with `pre-` are kept until their run has completed.
 REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace", "pre-stop")
 
+#: `CLUSTER-TIME-rREVISION`, such as `prod-20261218T015824Z-r4711`.
 _NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[0-9]+")
 _REMEDY = "find out what wrote that file"
 #: Matches the start of a record, even a truncated one.
-_BEGINNING = re.compile(rb'\s*\{\s*"name"')
+_RECORD_START = re.compile(rb'\s*\{\s*"name"')
 
 
 class Part(msgspec.Struct, frozen=True, kw_only=True):
+    """One stored file of a backup."""
+
     file: str
     size_bytes: int
     sha256: str
@@ -136,7 +139,7 @@ def is_snapshot_name(file: str) -> bool:
 
 def is_record(content: bytes) -> bool:
     """Check whether a JSON file is a record, even a damaged one. Other tools write JSON files too."""
-    return bool(_BEGINNING.match(content)) or b'"shape"' in content
+    return bool(_RECORD_START.match(content)) or b'"shape"' in content
 
 
 def encode(record: msgspec.Struct) -> bytes:
@@ -155,12 +158,15 @@ def decode(content: bytes, file: str, where: str) -> Record:
     where = f"{where}/{file}"
     record = decode_as(Record, content, where, "a snapshot")
     stem = file.removesuffix(RECORD)
-    if not _NAME.fullmatch(record.name) or any(
-        part.file not in {stem + kind + end for end in ENDINGS} or part.size_bytes < 0
-        for part, kind in zip(record.files, (DATA, RECOVERY), strict=False)
-    ):
+    owns_data = _is_valid_part(record.data, stem + DATA)
+    owns_recovery_set = record.recovery is None or _is_valid_part(record.recovery, stem + RECOVERY)
+    if not (_NAME.fullmatch(record.name) and owns_data and owns_recovery_set):
         raise SnapshotInvalid(f"{where} refers to files that do not belong to it", remedy=_REMEDY)
     return record
+
+
+def _is_valid_part(part: Part, plain_name: str) -> bool:
+    return part.size_bytes >= 0 and any(part.file == plain_name + ending for ending in ENDINGS)
 
 
 def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:

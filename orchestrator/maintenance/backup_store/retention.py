@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from datetime import UTC, datetime
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import long_duration
 from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.spelling import closest
 from orchestrator.text import elapsed
 
 FLAG = "--keep"
@@ -23,13 +23,19 @@ PERIODS = (
     ("monthly", "%Y-%m"),
     ("yearly", "%Y"),
 )
-_COUNTS = ("last", *(word for word, _ in PERIODS))
-_WORDS = (*_COUNTS, "min", "max-age", "max-size")
+_COUNTING_RULES = ("last", *(rule for rule, _ in PERIODS))
+_RULES = (*_COUNTING_RULES, "min", "max-age", "max-size")
 _AGES_S = {"d": 86400, "h": 3600, "m": 60}
-_SIZES = {"B": 1} | {
-    f"{letter}{ending}": base**power
-    for power, letter in enumerate("kMGT", start=1)
-    for ending, base in (("B", 1000), ("iB", 1024))
+_SIZES = {
+    "B": 1,
+    "kB": 10**3,
+    "kiB": 2**10,
+    "MB": 10**6,
+    "MiB": 2**20,
+    "GB": 10**9,
+    "GiB": 2**30,
+    "TB": 10**12,
+    "TiB": 2**40,
 }
 _REMEDY = f"use RULE=NUMBER pairs, such as {FLAG}=last=7,daily=7,weekly=4,min=3,max-age=400d,max-size=50GB"
 
@@ -96,55 +102,64 @@ def evaluate(
     newest_first = sorted(records, key=_age_order, reverse=True)
     groups: dict[tuple[str, str], list[Record]] = {}
     for record in newest_first:
-        groups.setdefault((record.cluster, record.ca_sha256), []).append(record)
-    verdicts = {}
-    for key, group in groups.items():
-        sound = {r.name for r in group if (r.drill is None or r.drill.ok) and r.name in good}
-        for name, verdict in _verdicts(group, policy, now, unfinished, sound).items():
-            verdicts[*key, name] = verdict
-    return tuple(RetentionResult(r, *verdicts[r.cluster, r.ca_sha256, r.name]) for r in newest_first)
+        groups.setdefault(_cluster_key(record), []).append(record)
+    results = {}
+    for cluster, group in groups.items():
+        usable = {r.name for r in group if (r.drill is None or r.drill.ok) and r.name in good}
+        results[cluster] = _evaluate_cluster(group, policy, now, unfinished, usable)
+    return tuple(results[_cluster_key(record)][record.name] for record in newest_first)
+
+
+def _cluster_key(record: Record) -> tuple[str, str]:
+    return record.cluster, record.ca_sha256
 
 
 def _age_order(record: Record) -> tuple[float, int, str]:
     return record.at, record.revision, record.name
 
 
-def _verdicts(
-    group: Sequence[Record], policy: RetentionPolicy, now: float, unfinished: Collection[str], sound: Collection[str]
-) -> Mapping[str, tuple[bool, tuple[str, ...]]]:
-    """Return for each snapshot of one cluster, newest first, whether it is kept, and the reasons."""
-    due = [r for r in group if r.at <= now]
-    due_sound = [r for r in due if r.name in sound]
-    protected = _protected(group, due_sound, now, unfinished)
-    kept_by = _kept_by_rules(due_sound, policy)
+def _evaluate_cluster(
+    group: Sequence[Record], policy: RetentionPolicy, now: float, unfinished: Collection[str], usable: Collection[str]
+) -> Mapping[str, RetentionResult]:
+    """Return name -> result for one cluster's snapshots. `group` is newest first; `usable` names the good ones."""
+    past = [r for r in group if r.at <= now]
+    past_usable = [r for r in past if r.name in usable]
+    protected = _protected(group, past_usable, now, unfinished)
+    kept_by = _kept_by_rules(past_usable, policy)
     # The rules are applied twice, so that a bad snapshot neither takes a good one's place nor loses its own.
-    kept_by |= {name: rules for name, rules in _kept_by_rules(due, policy).items() if name not in sound}
+    kept_by |= {name: rules for name, rules in _kept_by_rules(past, policy).items() if name not in usable}
     reasons = {r.name: protected.get(r.name, ()) + kept_by.get(r.name, ()) for r in group}
-    kept = [r for r in due if reasons[r.name]]
-    lacking = max(0, policy.minimum - sum(r.name in sound for r in kept))
-    filled = {r.name for r in [r for r in due_sound if not reasons[r.name]][:lacking]}
-    candidates = [r for r in due if reasons[r.name] or r.name in filled]
-    spared, expired = _apply_limits(candidates, policy, now, protected, sound)
-    verdicts = {}
-    for name, rules in reasons.items():
-        if name in spared or (name in filled and name not in expired):
-            verdicts[name] = True, (*rules, f"minimum {policy.minimum}")
+
+    # If the rules keep fewer good snapshots than the minimum, add the newest of the others.
+    unclaimed = [record.name for record in past_usable if not reasons[record.name]]
+    kept_count = len(past_usable) - len(unclaimed)
+    shortfall = max(0, policy.minimum - kept_count)
+    added_for_minimum = set(unclaimed[:shortfall])
+
+    candidates = [r for r in past if reasons[r.name] or r.name in added_for_minimum]
+    spared, expired = _apply_limits(candidates, policy, now, protected, usable)
+    results = {}
+    for record in group:
+        name = record.name
+        rules = reasons[name]
+        if name in spared or (name in added_for_minimum and name not in expired):
+            results[name] = RetentionResult(record, keep=True, rules=(*rules, f"minimum {policy.minimum}"))
         elif name in expired or not rules:
-            verdicts[name] = False, (expired.get(name, "no rule keeps it"),)
+            results[name] = RetentionResult(record, keep=False, rules=(expired.get(name, "no rule keeps it"),))
         else:
-            verdicts[name] = True, rules
-    return verdicts
+            results[name] = RetentionResult(record, keep=True, rules=rules)
+    return results
 
 
 def _protected(
-    group: Sequence[Record], due_sound: Sequence[Record], now: float, unfinished: Collection[str]
+    group: Sequence[Record], past_usable: Sequence[Record], now: float, unfinished: Collection[str]
 ) -> dict[str, tuple[str, ...]]:
     """Return the snapshots that are kept regardless of rules and limits, with the reasons."""
-    last = due_sound[0] if due_sound else None
+    last = past_usable[0] if past_usable else None
     # After a clock jumped back, the newest snapshot has the highest revision, not the latest time. Revisions can only
     # be compared within one cluster id.
-    same_id = [r for r in due_sound if last and r.cluster_id == last.cluster_id]
-    furthest = max(same_id, key=lambda r: (r.revision, *_age_order(r)), default=None)
+    same_id = [r for r in past_usable if last and r.cluster_id == last.cluster_id]
+    highest_revision = max(same_id, key=lambda r: (r.revision, *_age_order(r)), default=None)
     protected = {}
     for record in group:
         reasons = []
@@ -158,7 +173,7 @@ def _protected(
             reasons.append("its cluster has no good snapshot")
         elif record.name == last.name:
             reasons.append("last good snapshot")
-        elif furthest and record.name == furthest.name:
+        elif highest_revision and record.name == highest_revision.name:
             reasons.append("last good snapshot by revision: a clock jumped back")
         if reasons:
             protected[record.name] = tuple(reasons)
@@ -167,28 +182,30 @@ def _protected(
 
 def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[str, tuple[str, ...]]:
     """Return the snapshots that the counting rules keep, with the rules. `records` are newest first."""
-    if not any(getattr(policy, word) for word in _COUNTS):
+    if not any(getattr(policy, rule) for rule in _COUNTING_RULES):
         return {r.name: ("within the limits",) for r in records}
     kept: dict[str, tuple[str, ...]] = {}
     for number, record in enumerate(records[: policy.last], start=1):
         kept[record.name] = (f"last {number} of {policy.last}",)
     # A damaged record may have a time before 1970 that `datetime` cannot hold.
     times = [(r, datetime.fromtimestamp(max(r.at, 0.0), UTC)) for r in records]
-    for word, form in PERIODS:
-        limit = getattr(policy, word)
+    for rule, period_format in PERIODS:
+        limit = getattr(policy, rule)
+        if not limit:
+            continue
         newest: dict[str, Record] = {}
-        for record, time in times if limit else ():
-            newest.setdefault(time.strftime(form), record)
+        for record, time in times:
+            newest.setdefault(time.strftime(period_format), record)
         for number, (period, record) in enumerate(list(newest.items())[:limit], start=1):
-            kept[record.name] = (*kept.get(record.name, ()), f"{word} {number} of {limit}: {period}")
+            kept[record.name] = (*kept.get(record.name, ()), f"{rule} {number} of {limit}: {period}")
     return kept
 
 
 def _apply_limits(
-    kept: Sequence[Record], policy: RetentionPolicy, now: float, protected: Collection[str], sound: Collection[str]
+    kept: Sequence[Record], policy: RetentionPolicy, now: float, protected: Collection[str], usable: Collection[str]
 ) -> tuple[set[str], dict[str, str]]:
     """Apply both limits, oldest first. Return what only the minimum keeps, and what to delete, with the reason."""
-    spare = sum(r.name in sound for r in kept) - policy.minimum
+    above_minimum = len([r for r in kept if r.name in usable]) - policy.minimum
     total = sum(stored_bytes(r) for r in kept)
     spared: set[str] = set()
     expired: dict[str, str] = {}
@@ -201,12 +218,13 @@ def _apply_limits(
             continue
         if record.name in protected:
             continue
-        if record.name in sound and spare <= 0:
+        if record.name in usable and above_minimum <= 0:
             spared.add(record.name)
             continue
         expired[record.name] = why
         total -= stored_bytes(record)
-        spare -= record.name in sound
+        if record.name in usable:
+            above_minimum -= 1
     return spared, expired
 
 
@@ -222,38 +240,39 @@ def parse(text: str) -> RetentionPolicy:
 
     Missing rules keep nothing. `max-age` is a duration. Sizes are whole numbers in B, kB, MB, GB, TB, KiB and so on.
     """
-    given: dict[str, str] = {}
-    for item in text.split(",") if text.strip() else ():
-        word, equals, number = (part.strip() for part in item.partition("="))
-        if word not in _WORDS:
-            close = difflib.get_close_matches(word, _WORDS, n=1, cutoff=0.5)
-            hint = f"did you mean {close[0]}? " if close else ""
-            raise BadUsage(f"{FLAG}: unknown rule {word!r}", remedy=hint + _REMEDY)
-        if not equals or not number:
-            raise BadUsage(f"{FLAG}: {word} needs a value", remedy=_REMEDY)
-        if word in given:
-            raise BadUsage(f"{FLAG}: {word} is given twice, as {given[word]} and {number}", remedy="remove one of them")
-        given[word] = number
-    if not given:
+    if not text.strip():
         raise BadUsage(f"{FLAG} is empty", remedy=_REMEDY)
-    counts = {word: _parse_count(word, number) for word, number in given.items() if not word.startswith("max-")}
-    named = [word for word in _COUNTS if word in counts]
-    if named and not any(counts[word] for word in named):
+    given: dict[str, str] = {}
+    for item in text.split(","):
+        rule, equals, number = (part.strip() for part in item.partition("="))
+        if rule not in _RULES:
+            suggestion = closest(rule, _RULES, min_similarity=0.5)
+            hint = f"did you mean {suggestion}? " if suggestion else ""
+            raise BadUsage(f"{FLAG}: unknown rule {rule!r}", remedy=hint + _REMEDY)
+        if not equals or not number:
+            raise BadUsage(f"{FLAG}: {rule} needs a value", remedy=_REMEDY)
+        if rule in given:
+            raise BadUsage(f"{FLAG}: {rule} is given twice, as {given[rule]} and {number}", remedy="remove one of them")
+        given[rule] = number
+    counts = {rule: _parse_count(rule, number) for rule, number in given.items() if not rule.startswith("max-")}
+    named = [rule for rule in _COUNTING_RULES if rule in counts]
+    if named and not any(counts[rule] for rule in named):
         raise BadUsage(f"{FLAG}: setting {', '.join(named)} to 0 would keep nothing", remedy=_REMEDY)
-    age, size = given.get("max-age"), given.get("max-size")
+    age = given.get("max-age")
+    size = given.get("max-size")
     return RetentionPolicy(
-        **{word: counts[word] for word in named},
+        **{rule: counts[rule] for rule in named},
         minimum=counts.get("min", 1),
         max_age_s=None if age is None else _parse_age(age),
         max_total_bytes=None if size is None else _parse_size(size),
     )
 
 
-def _parse_count(word: str, number: str) -> int:
+def _parse_count(rule: str, number: str) -> int:
     if re.fullmatch(r"-[0-9]+", number):
-        raise BadUsage(f"{FLAG}: {word}={number} is negative", remedy=f"use a positive number, or omit {word}")
+        raise BadUsage(f"{FLAG}: {rule}={number} is negative", remedy=f"use a positive number, or omit {rule}")
     if not re.fullmatch(r"[0-9]{1,9}", number):
-        raise BadUsage(f"{FLAG}: {word}={number} is not a whole number of up to 9 digits", remedy=_REMEDY)
+        raise BadUsage(f"{FLAG}: {rule}={number} is not a whole number of up to 9 digits", remedy=_REMEDY)
     return int(number)
 
 
@@ -286,8 +305,8 @@ def _parse_size(text: str) -> int:
     return size_bytes
 
 
-def _keeps_nothing(word: str, text: str) -> BadUsage:
-    return BadUsage(f"{FLAG}: {word}={text} would delete all but the minimum", remedy=f"omit {word} for no limit")
+def _keeps_nothing(rule: str, text: str) -> BadUsage:
+    return BadUsage(f"{FLAG}: {rule}={text} would delete all but the minimum", remedy=f"omit {rule} for no limit")
 
 
 def format_age(seconds: float) -> str:

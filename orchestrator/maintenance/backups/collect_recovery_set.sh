@@ -1,3 +1,5 @@
+# Write a recovery set to standard output as a tar archive: this node's certificates, keys, manifests and kubeconfigs,
+# kubeadm's ConfigMaps, and etcd's tools.
 # "$@": the kubelet's config files, and the files that the manifests' flags refer to
 # Parameters: paths...
 # Runs after: maintenance/etcd/with_member.sh

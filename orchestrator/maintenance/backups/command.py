@@ -17,7 +17,7 @@ from orchestrator.cluster.topology import identifies_cluster
 from orchestrator.engine import journal, runs
 from orchestrator.engine.host import Host
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Plan, Step
+from orchestrator.engine.plan import Plan
 from orchestrator.errors import (
     ApiError,
     ApiForbidden,
@@ -44,75 +44,96 @@ from orchestrator.maintenance.backups.repository import Repository, default_dire
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, TakeSnapshot, recorded_hosts
 from orchestrator.maintenance.backups.steps import StoreSnapshot, staged_files
 from orchestrator.maintenance.etcd import restore_tool
-from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.etcd.members import CORRUPT, STRAY, keys_differ, serves
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.text import size
 
 #: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.
-_ROOM = 2.2
+_LOCAL_SPACE_FACTOR = 2.2
 #: The best compression ratio to expect, relative to the space that the database uses.
-_COMPRESSED = 10
+_BEST_COMPRESSION_RATIO = 10
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
 
-_ScheduledBackup = tuple[journal.Contents, Step[TakeSnapshot.Params]]
+
+@dataclass(frozen=True, slots=True)
+class _ScheduledBackup:
+    """An earlier scheduled backup, which may have left temporary files."""
+
+    plan: str
+    node: str
+    ended: bool
 
 
 # ---- take a snapshot --------------------------------------------------------------------------------------------
 
 
-def prepare(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) -> Plan:
+def prepare(app: Connection, options: BackupRequest, log: Callable[[str], None]) -> Plan:
     """Plan a backup, after checking everything that could make it fail."""
-    recipients, urls = keys.check_recipients(wanted.recipients), destinations(wanted.destinations)
-    wanted = replace(wanted, recipients=recipients, destinations=urls)
-    if wanted.keep:
-        retention.parse(wanted.keep)
-    for url in urls:  # checks the URLs only; no host is used
-        open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
-    etcd, api_answers = _read_etcd(app, wanted, log)
+    request = _validate(options)
+    etcd, api_is_up = _read_etcd(app, request, log)
     for name, why in etcd.unreached.items():
         log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
-    if wanted.node in etcd.unreached:
-        raise HostUnreachable(etcd.unreached[wanted.node], remedy=suggest.orchestrator("hosts check", wanted.node))
-    strays = etcds.stray_nodes(etcd)
-    if not wanted.node:
-        _refuse_lone_member(etcd)
-    corrupt = _corrupt_nodes(etcd)
-    node = _choose_node(etcd, wanted.node, corrupt)
-    try:
-        _check_hashes(app.reader, etcd, corrupt)
-    except Refused as err:
-        if not wanted.node:
-            raise
-        log(f"{err}; using {node} because of --via")
-    earlier = list(_earlier_scheduled(app.session.server)) if wanted.reason == "scheduled" else []
+    if request.node in etcd.unreached:
+        raise HostUnreachable(etcd.unreached[request.node], remedy=suggest.orchestrator("hosts check", request.node))
+    node = _choose_consistent_node(app.reader, etcd, request.node, log)
+    earlier = list(_earlier_scheduled(app.session.server)) if request.reason == "scheduled" else []
     superseded = _superseded_plans(earlier)
     _check_local_space(etcd, node, superseded)
-    _check_destination_space(app.reader, wanted, etcd.hosts[node], log)
-    for text in (*_warnings(etcd, node, wanted), *_restore_tool_warnings(app.reader, etcd)):
+    _check_destination_space(app.reader, request, etcd.hosts[node], log)
+    for text in (*_warnings(etcd, node, request), *_restore_tool_warnings(app.reader, etcd)):
         log(text)
-    servers = () if etcd.hosts[node].servers else tuple(name for name, host in etcd.hosts.items() if host.servers)
+    servers: tuple[str, ...] = ()
+    if not etcd.hosts[node].servers:  # a dedicated etcd host: the cluster's keys are on the API servers' hosts
+        servers = tuple(name for name, host in etcd.hosts.items() if host.servers)
     lock = ""
-    if etcd.facts.alarms or strays or not api_answers:  # behind a load balancer, a stray's API server has no Lease
+    # In these cases a Lease cannot be the lock. A load balancer may pick a stray member's API server, which lacks it.
+    if etcd.facts.alarms or etcd_status.stray_nodes(etcd) or not api_is_up:
         lock = min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
-        _check_no_other_run(app, api_answers=api_answers)
-    request = replace(
-        wanted,
+        _check_no_other_run(app, api_is_up=api_is_up)
+    request_with_facts = replace(
+        request,
         name=runs.plan_name(planner.KIND, app.clock.wall()),
         node=node,
-        recovery=wanted.recovery and bool(recipients) and not _from_scratch(etcd),
+        recovery=request.recovery and bool(request.recipients) and not _api_servers_are_services(etcd),
         recovery_node=next(iter(servers), ""),
         hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
         servers=servers,
         unfinished=unfinished_runs(),
         superseded=superseded,
         abandoned=_abandoned_on_hosts(app, etcd, earlier),
-        used=_gone(urls),
+        used=_vanished_directories(request.destinations),
         lock=lock,
     )
-    return planner.backup(request)
+    return planner.backup(request_with_facts)
+
+
+def _validate(options: BackupRequest) -> BackupRequest:
+    """Check the options without using the cluster. Return them with recipients and destinations resolved."""
+    recipients = keys.check_recipients(options.recipients)
+    urls = destinations(options.destinations)
+    if options.keep:
+        retention.parse(options.keep)
+    for url in urls:  # checks the URLs only; no host is used
+        open_store(parse_destination(url).url, host=lambda name: cast("Host", name))
+    return replace(options, recipients=recipients, destinations=urls)
+
+
+def _choose_consistent_node(reader: ClusterReader, etcd: Etcd, requested_node: str, log: Callable[[str], None]) -> str:
+    """Choose the node of the snapshot. If it is unclear which member has the right data, the user must choose."""
+    if not requested_node:
+        _refuse_lone_member(etcd)
+    corrupt = _corrupt_nodes(etcd)
+    node = _choose_node(etcd, requested_node, corrupt)
+    try:
+        _check_hashes(reader, etcd, corrupt)
+    except Refused as err:
+        if not requested_node:
+            raise
+        log(f"{err}; using {node} because of --via")
+    return node
 
 
 def destinations(urls: Sequence[str]) -> tuple[str, ...]:
@@ -128,7 +149,7 @@ def unfinished_runs() -> tuple[str, ...]:
 
 
 def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
-    """Return the runs that started a trial, unless a later run on this machine has ended it."""
+    """Return the runs that started an upgrade trial, unless a later run on this machine has ended it."""
     by_server: dict[str, list[str]] = {}
     for run in sorted(upgrades, key=lambda run: run.started):
         # `commands.upgrade` declares this step. Its `minor` is empty when it ends a trial.
@@ -143,19 +164,19 @@ def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
     return [run for trials in by_server.values() for run in trials]
 
 
-def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None]) -> tuple[Etcd, bool]:
+def _read_etcd(app: Connection, request: BackupRequest, log: Callable[[str], None]) -> tuple[Etcd, bool]:
     """Read the etcd members, and return whether the API server responded. A backup also works without the API."""
     try:
-        return etcds.survey(app), True
+        return etcd_status.survey(app), True
     except ApiForbidden:
         raise  # the API is up
     except ApiError as err:
-        if isinstance(err, ApiUnauthorized) and wanted.reason == "scheduled":
+        if isinstance(err, ApiUnauthorized) and request.reason == "scheduled":
             raise  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
         if not identifies_cluster(app, err):
             raise
-        named = (wanted.node,) if wanted.node else ()
-        urls = [u for u in wanted.destinations if not parse_destination(u).file and not match_node_path(u)]
+        named = (request.node,) if request.node else ()
+        urls = [u for u in request.destinations if not parse_destination(u).file and not match_node_path(u)]
         repository = Repository(app, [*urls, str(default_directory())])
         etcd = read_status_offline(app, repository, log, err, "backup", named)
     if not etcd.hosts:
@@ -166,32 +187,33 @@ def _read_etcd(app: Connection, wanted: BackupRequest, log: Callable[[str], None
     return etcd, False
 
 
-def _check_no_other_run(app: Connection, *, api_answers: bool) -> None:
+def _check_no_other_run(app: Connection, *, api_is_up: bool) -> None:
     """Refuse if a run on this machine is active (it may have stopped the API servers), or if one holds the Lease."""
     if busy := runs.active_run(app.session.server):
         raise Locked(
             f"{busy} is active on this cluster", remedy=f"wait for it to finish: {suggest.orchestrator('runs')}"
         )
-    if api_answers:
+    if api_is_up:
         with contextlib.suppress(ApiError):  # an API that rejects writes also stops other runs
             app.check_not_locked()
 
 
-def _warnings(etcd: Etcd, node: str, wanted: BackupRequest) -> Iterator[str]:
-    for name in etcds.stray_nodes(etcd):
-        yield f"warning: {etcds.describe_stray(etcd, name)}"
+def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
+    for name in etcd_status.stray_nodes(etcd):
+        yield f"warning: {etcd_status.describe_stray(etcd, name)}"
     for alarm in etcd.facts.alarms:
         yield f"warning: etcd raised the alarm {alarm}{_alarm_advice(etcd, alarm)}"
     if troubles := [trouble for trouble in etcd.troubles if not serves(trouble)]:  # the others repeat an alarm
         status = suggest.orchestrator("etcd status")
         yield f"warning: etcd is not healthy: {'; '.join(troubles)}; taking the snapshot from {node}; see `{status}`"
-    for url in (u for u in wanted.destinations if wanted.recipients and parse_destination(u).file):
-        yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
-    if wanted.recovery and _from_scratch(etcd):
+    for url in request.destinations:
+        if request.recipients and parse_destination(url).file:
+            yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
+    if request.recovery and _api_servers_are_services(etcd):
         yield "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
-    elif wanted.recovery and wanted.destinations and all(parse_destination(url).file for url in wanted.destinations):
+    elif request.recovery and request.destinations and all(parse_destination(url).file for url in request.destinations):
         yield "note: a FILE.db does not contain the cluster's keys and certificates"
-    elif wanted.recovery and not wanted.recipients:
+    elif request.recovery and not request.recipients:
         yield "note: without --recipient, the cluster's keys and certificates are not backed up"
 
 
@@ -203,14 +225,19 @@ def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
             yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
 
 
-def _from_scratch(etcd: Etcd) -> bool:
+def _api_servers_are_services(etcd: Etcd) -> bool:
     """Whether the API servers are services. A recovery set only covers kubeadm's files."""
     return any("kube-apiserver" in (*host.units, *host.loose) for host in etcd.hosts.values())
 
 
+def _alarm_member_id(alarm: str) -> str:
+    """Return the hex ID at the end of an alarm such as `CORRUPT on member 8e9e05c52164694d`."""
+    return alarm.rpartition(" ")[2]
+
+
 def _corrupt_nodes(etcd: Etcd) -> tuple[str, ...]:
     """Return the nodes of members with a CORRUPT alarm; "" for a member on an unknown node."""
-    ids = {alarm.rpartition(" ")[2] for alarm in etcd.facts.alarms if alarm.startswith(CORRUPT)}
+    ids = {_alarm_member_id(alarm) for alarm in etcd.facts.alarms if alarm.startswith(CORRUPT)}
     return tuple(etcd.node_of(member) for member in etcd.facts.members if f"{member.id:x}" in ids)
 
 
@@ -218,7 +245,7 @@ def _alarm_advice(etcd: Etcd, alarm: str) -> str:
     """Return what an alarm means for a backup, and how to fix it."""
     if not alarm.startswith(CORRUPT):
         return f"; the snapshot will contain it too\nto clear it: {suggest.orchestrator('etcd disarm')}"
-    member = next((m for m in etcd.facts.members if f"{m.id:x}" == alarm.rpartition(" ")[2]), None)
+    member = next((m for m in etcd.facts.members if f"{m.id:x}" == _alarm_member_id(alarm)), None)
     if member is None:  # Source: etcd, `corrupt.go`: if no majority has the same hash, the alarm is for member 0
         return (
             ": the members' data differs, and none is known to be right; replace the wrong ones or restore a snapshot"
@@ -230,40 +257,51 @@ def _alarm_advice(etcd: Etcd, alarm: str) -> str:
 
 def readable_nodes(etcd: Etcd, is_healthy: Callable[[str], bool]) -> tuple[str, ...]:
     """List the nodes of healthy members, followers before the leader. Learners cannot be read."""
-    nodes = []
+    leaders = []
+    followers = []
     for member in etcd.facts.members:
-        status, node = etcd.facts.answered.get(member.id), etcd.node_of(member)
-        asked = node and (not etcd.hosts[node].service or "etcdctl" in etcd.hosts[node].tools)
-        if status and asked and not member.learner and is_healthy(etcd.facts.health_of(member)):
-            nodes.append((status.leader == status.id, node))
-    return tuple(node for _, node in sorted(nodes))
+        status = etcd.facts.answered.get(member.id)
+        node = etcd.node_of(member)
+        if not status or not node or member.learner or not is_healthy(etcd.facts.health_of(member)):
+            continue
+        if etcd.hosts[node].service and "etcdctl" not in etcd.hosts[node].tools:
+            continue
+        if status.is_leader:
+            leaders.append(node)
+        else:
+            followers.append(node)
+    return (*sorted(followers), *sorted(leaders))
 
 
-def _choose_node(etcd: Etcd, wanted: str, corrupt: Sequence[str]) -> str:
-    """Return the node to take the snapshot from: `wanted`, or preferably a follower. Refuse an unhealthy member."""
+def _choose_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
+    """Return the requested node, or else preferably a follower's. Refuse an unhealthy member."""
     if etcd.through or (etcd.external and not any(host.how for host in etcd.hosts.values())):
         voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.answered.get(m.id)]
         # etcdctl chooses the member, so none of them may be corrupt.
-        if not corrupt and wanted in ("", etcd.through) and any(serves(etcd.facts.health_of(m)) for m in voters):
+        if (
+            not corrupt
+            and requested_node in ("", etcd.through)
+            and any(serves(etcd.facts.health_of(m)) for m in voters)
+        ):
             return etcd.through
         raise Refused(
             f"no healthy member of the external etcd ({etcd.external}) "
-            f"can be reached from {wanted or 'a control plane node'}",
+            f"can be reached from {requested_node or 'a control plane node'}",
             remedy="install etcdctl on a control plane node, or run `etcdctl snapshot save` on an etcd host\n"
             f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
         )
     # A member with a NOSPACE alarm counts as healthy: that is when a snapshot is needed most.
     nodes = [node for node in readable_nodes(etcd, serves) if node not in corrupt]
-    if wanted and wanted not in nodes:
+    if requested_node and requested_node not in nodes:
         known = ", ".join(sorted(nodes)) or "none"
-        raise Refused(f"{wanted} has no healthy etcd member", remedy=f"nodes with a healthy member: {known}")
+        raise Refused(f"{requested_node} has no healthy etcd member", remedy=f"nodes with a healthy member: {known}")
     if not nodes:
         raise Refused(
             "no etcd member is healthy: " + ("; ".join(etcd.troubles) or "none responds"),
             remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
             "as a last resort, copy member/snap/db, and read it with --skip-hash-check",
         )
-    return wanted or nodes[0]
+    return requested_node or nodes[0]
 
 
 def _refuse_lone_member(etcd: Etcd) -> None:
@@ -271,8 +309,9 @@ def _refuse_lone_member(etcd: Etcd) -> None:
     if len(etcd.facts.members) != 1:
         return
     node = etcd.node_of(etcd.facts.members[0])
-    silent = [name for name, host in etcd.hosts.items() if host.stacked and not host.status]
-    if node and etcd.hosts[node].stacked and (others := [*silent, *etcd.unreached]):
+    unresponsive = [name for name, host in etcd.hosts.items() if host.stacked and not host.status]
+    others = [*unresponsive, *etcd.unreached]
+    if node and etcd.hosts[node].stacked and others:
         raise Refused(
             f"etcd on {node} does not list {', '.join(others)} as members: it may have lost its data, and started a "
             "new cluster",
@@ -288,9 +327,9 @@ def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> 
     if len(running) < 2 or not revisions:
         return
     revision = min(revisions)
-    hashes = {name: known for name, known in etcds.hashes(reader, running, revision).items() if known}
+    hashes = {name: response for name, response in etcd_status.hashes(reader, running, revision).items() if response}
     if keys_differ(hashes.values()):
-        listed = ", ".join(f"{name} {known.hash:x}" for name, known in sorted(hashes.items()))
+        listed = ", ".join(f"{name} {response.hash:x}" for name, response in sorted(hashes.items()))
         raise Refused(
             f"the etcd members have different data at revision {revision}: {listed}",
             remedy="one of them is corrupt: compare them with `etcdctl endpoint hashkv --cluster`, "
@@ -298,28 +337,35 @@ def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> 
         )
 
 
-def _gone(urls: Sequence[str]) -> tuple[str, ...]:
+def _vanished_directories(urls: Sequence[str]) -> tuple[str, ...]:
     """Return the local directories that received a snapshot in an earlier backup, but no longer exist."""
-    gone = {url for url in urls if missing_directory(url)} - {str(default_directory())}
-    stored: set[str] = set()
-    for run in runs.journals() if gone else ():
-        steps = run.plan.steps_of(StoreSnapshot.Params) if run.plan.kind == planner.KIND else ()
-        stored |= {url for step in steps if step.id in run.done for url in step.params.destinations}
-    return tuple(sorted(gone & stored))
+    missing = {url for url in urls if missing_directory(url)} - {str(default_directory())}
+    if not missing:
+        return ()
+    used_before: set[str] = set()
+    for run in runs.journals():
+        if run.plan.kind != planner.KIND:
+            continue
+        for step in run.plan.steps_of(StoreSnapshot.Params):
+            if step.id in run.done:
+                used_before.update(step.params.destinations)
+    return tuple(sorted(missing & used_before))
 
 
 def _earlier_scheduled(server: str) -> Iterator[_ScheduledBackup]:
-    """Yield this cluster's scheduled backups that are no longer running, each with its snapshot step."""
+    """Yield this cluster's scheduled backups that are no longer running."""
     # Steps of the new run delete their files under the cluster's lock, so a resumed run cannot interfere.
     for run in runs.journals():
         is_ours = run.plan.kind == planner.KIND and run.meta.get("server") == server
         if is_ours and not journal.locked(runs.directory(run.run)):
-            yield from ((run, s) for s in run.plan.steps_of(TakeSnapshot.Params) if s.params.reason == "scheduled")
+            for step in run.plan.steps_of(TakeSnapshot.Params):
+                if step.params.reason == "scheduled":
+                    yield _ScheduledBackup(step.params.plan, step.node, ended=bool(run.ended))
 
 
 def _superseded_plans(earlier: Iterable[_ScheduledBackup]) -> tuple[str, ...]:
     """List the plans of earlier scheduled backups that left files on this machine."""
-    plans = {step.params.plan for _, step in earlier}
+    plans = {backup.plan for backup in earlier}
     return tuple(sorted(plan for plan in plans if staged_files(default_directory() / STAGING, plan)))
 
 
@@ -327,56 +373,59 @@ def _abandoned_on_hosts(
     app: Connection, etcd: Etcd, earlier: Iterable[_ScheduledBackup]
 ) -> tuple[tuple[str, str], ...]:
     """List the node and plan of earlier scheduled backups that left files on a reachable host."""
-    steps = (step for run, step in earlier if not run.ended and step.node in etcd.hosts)
-    return tuple(
-        (step.node, step.params.plan)
-        for step in steps
-        if step.params.plan in host_facts(app.reader, step.node).job_plans
-    )
+    abandoned = []
+    for backup in earlier:
+        if backup.ended or backup.node not in etcd.hosts:
+            continue
+        if backup.plan in host_facts(app.reader, backup.node).job_plans:
+            abandoned.append((backup.node, backup.plan))
+    return tuple(abandoned)
 
 
 def _check_local_space(etcd: Etcd, node: str, superseded: Sequence[str]) -> None:
     """Refuse if this machine has too little space. The files of superseded plans count as free."""
-    own = etcd.hosts[node].status  # another member may never have been defragmented, and be many times as large
-    size_bytes = own.db_size_bytes if own else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
+    status = etcd.hosts[node].status  # another member may never have been defragmented, and be many times as large
+    size_bytes = status.db_size_bytes if status else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
     directory = default_directory()
     while not directory.exists():  # a dry run creates nothing
         directory = directory.parent
-    old = (path for plan in superseded for path in staged_files(default_directory() / STAGING, plan))
-    free = shutil.disk_usage(directory).free + sum(path.stat().st_size for path in old)
-    if free < _ROOM * size_bytes:
+    free = shutil.disk_usage(directory).free
+    for plan in superseded:
+        free += sum(path.stat().st_size for path in staged_files(default_directory() / STAGING, plan))
+    needed = _LOCAL_SPACE_FACTOR * size_bytes
+    if free < needed:
         raise Refused(
-            f"{directory} has {size(free)} free, but the backup needs {size(_ROOM * size_bytes)} for temporary files",
+            f"{directory} has {size(free)} free, but the backup needs {size(needed)} for temporary files",
             remedy="free up space there, or point XDG_STATE_HOME to another disk",
         )
 
 
 def _check_destination_space(
-    reader: ClusterReader, wanted: BackupRequest, host: EtcdHost, log: Callable[[str], None]
+    reader: ClusterReader, request: BackupRequest, host: EtcdHost, log: Callable[[str], None]
 ) -> None:
     """Refuse if no destination has enough space. Log the full ones; the run reports unreachable ones."""
-    short = []
-    for url in wanted.destinations:
+    shortages = []
+    for url in request.destinations:
         destination = parse_destination(url)
-        plain = destination.file or wanted.level is None
+        plain = destination.file or request.level is None
         needed = 0
         if host.status:
-            needed = host.status.db_size_bytes if plain else host.status.in_use_bytes // _COMPRESSED
+            needed = host.status.db_size_bytes if plain else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
         try:
             free = reader.read_store(destination.url, host.node, open_store).free_bytes()
         except (BackupError, HostError, ApiError):
             continue
         if free is not None and free < needed:
-            short.append(
+            shortages.append(
                 f"{url} has {size(free)} free, but the snapshot needs {'' if plain else 'at least '}{size(needed)}"
             )
-    if len(short) == len(wanted.destinations):
+    if len(shortages) == len(request.destinations):
         raise Refused(
-            "; ".join(short),
+            "; ".join(shortages),
             remedy="choose another destination with --to, or free up space\n"
             f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
         )
-    for line in short:
+    for line in shortages:
         log(line)
 
 
@@ -391,12 +440,16 @@ def result_of_run(app: Connection, urls: Sequence[str], run: str, node: str = ""
     """Find the snapshot of a run at its destinations. `node:` in a URL means `node`."""
     repository = Repository(app, urls, node)
     contents, _ = repository.catalogues()
-    own = [Catalogue(c.url, tuple(s for s in c.snapshots if s.record.run == run)) for c in contents]
-    whole = [s for c in own for s in c.snapshots if not s.wrong]
-    if not whole:
+    with_snapshot = []
+    for content in contents:
+        copies = tuple(copy for copy in content.snapshots if copy.record.run == run)
+        if copies:
+            with_snapshot.append(Catalogue(content.url, copies))
+    complete = [copy for copy in catalogue.all_copies(with_snapshot) if copy.is_complete]
+    if not complete:
         text = f"the snapshot from run {run} was not found in {', '.join(repository.urls)}"
         raise BackupError(text, remedy="find out what deleted it, then run the backup again")
-    return BackupResult(whole[0].record, tuple(c for c in own if c.snapshots), tuple(whole))
+    return BackupResult(complete[0].record, tuple(with_snapshot), tuple(complete))
 
 
 # ---- prune and pin ----------------------------------------------------------------------------------------------
@@ -410,45 +463,51 @@ def prune(
     With `automatic`, also prune the snapshots that were taken before changes, which are in this user's directory.
     Return what is kept and deleted at each destination.
     """
-    results, urls, local = [], repository.urls, str(default_directory())
+    results = []
+    urls = repository.urls
+    local = str(default_directory())
     if automatic and local not in urls and default_directory().is_dir():
         urls = (*urls, local)
     for url in urls:
         store = repository.store(url)
         stored = catalogue.read(store).snapshots
         if url not in repository.urls:
-            stored = tuple(each for each in stored if each.record.reason.startswith("pre-"))
+            stored = tuple(copy for copy in stored if copy.record.reason.startswith("pre-"))
             if not stored:
                 continue
-        whole = {s.record.name for s in stored if not s.wrong}
+        complete = {copy.record.name for copy in stored if copy.is_complete}
         decisions = retention.evaluate(
-            [s.record for s in stored], policy, now, unfinished=unfinished_runs(), good=whole
+            [copy.record for copy in stored], policy, now, unfinished=unfinished_runs(), good=complete
         )
         if not dry_run:
             store.tidy(_LEFTOVER_S, now)
             expired = {result.record.name for result in decisions if not result.keep}
-            for file in (file for s in stored if s.record.name in expired for file in s.files):
-                store.remove(file)
+            for copy in stored:
+                if copy.record.name in expired:
+                    for file in copy.files:
+                        store.remove(file)
         results.append((store.url, decisions))
     return tuple(results)
 
 
-def pin(repository: Repository, name: str, why: str) -> tuple[str, tuple[str, ...]]:
-    """Pin a snapshot at every destination that has it, or unpin it if `why` is "". Return its name and destinations.
+def pin(repository: Repository, name: str, reason: str) -> tuple[str, tuple[str, ...]]:
+    """Pin a snapshot everywhere, or unpin it if `reason` is "". Return its name and destinations.
 
     If a destination cannot be read or written, a later prune may delete the snapshot there. Notes on the error list
     those destinations, and the ones that were updated.
     """
     record = repository.find(name).record
-    done, failed = repository.rewrite(record, pin=why)
+    updated, failed = repository.rewrite(record, pin=reason)
     if failed:
-        first = failed[0][1]
+        first_error = failed[0].error
         for url, err in failed:
-            first.add_note(f"nothing was changed at {url}" + ("" if err is first else f": {err}"))
-        if done:
-            first.add_note(f"{'pinned' if why else 'no longer pinned'} at {', '.join(done)}")
-        sources = [word for url, _ in failed for word in ("--from", url)]
-        again = suggest.orchestrator("etcd pin", record.name, "--reason", why, *sources)
-        first.remedy = f"{first.remedy}\nonce they are available, run: {again}"
-        raise first
-    return record.name, done
+            first_error.add_note(f"nothing was changed at {url}" + ("" if err is first_error else f": {err}"))
+        if updated:
+            first_error.add_note(f"{'pinned' if reason else 'no longer pinned'} at {', '.join(updated)}")
+        sources = []
+        for failure in failed:
+            sources += ["--from", failure.url]
+        again = suggest.orchestrator("etcd pin", record.name, "--reason", reason, *sources)
+        first_error.remedy = f"{first_error.remedy}\nonce they are available, run: {again}"
+        raise first_error
+    return record.name, updated

@@ -19,9 +19,11 @@ from orchestrator.cluster.inventory import CONTROL_PLANE, node_at, runs_on
 from orchestrator.cluster.topology import RecordedHosts, Topology
 from orchestrator.errors import ApiError, ApiNotFound, ApiUnauthorized, ApiUnreachable, Refused
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.backup_store.catalogue import all_copies
 from orchestrator.maintenance.backup_store.records import Record
-from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
+from orchestrator.maintenance.snapshot_format.snapshot import Peer
 from orchestrator.transport.locate import destination_of
 
 if TYPE_CHECKING:
@@ -35,9 +37,9 @@ def read_status(app: Connection, repository: Repository, named: Sequence[str], s
     """Read etcd's status. Use only the hosts if the API server does not respond, or if `named` lists hosts."""
     if named:
         why = ApiError("not using the API server", remedy="omit --via")
-        return _ask(topology.only_named(app, why, named), None, str(why), say)
+        return _read_from_hosts(topology.only_named(app, why, named), None, str(why), say)
     try:
-        return etcds.survey(app)
+        return etcd_status.survey(app)
     except ApiError as err:
         return read_status_offline(app, repository, say, err, "status")
 
@@ -55,18 +57,18 @@ def read_status_offline(
     `err` is the error of the API request, and `command` the `etcd` subcommand. `named` lists the hosts from its
     `--via`, which are queried too.
     """
-    newest = cache(lambda: _newest_record(app, repository, say))
+    newest_record = cache(lambda: _newest_record(app, repository, say))
 
-    def recorded() -> RecordedHosts | None:
-        record = newest()
+    def recorded_hosts() -> RecordedHosts | None:
+        record = newest_record()
         return hosts_of_record(app, record) if record else None
 
-    cluster = topology.discover_offline(app, err, named, recorded)
+    cluster = topology.discover_offline(app, err, named, recorded_hosts)
     if not cluster.hosts:
         via = suggest.orchestrator(f"etcd {command}", "--via", "HOST")
         err.remedy += f"\nor connect to a control plane node over SSH: {via}"
         raise err
-    return _ask(cluster, newest(), _describe_api_error(err), say)
+    return _read_from_hosts(cluster, newest_record(), _describe_api_error(err), say)
 
 
 def _describe_api_error(err: ApiError) -> str:
@@ -74,40 +76,65 @@ def _describe_api_error(err: ApiError) -> str:
     return f"the API server {what} ({err})"
 
 
-def _ask(cluster: Topology, record: Record | None, why: str, say: Callable[[str], None]) -> Etcd:
-    """Query the control plane nodes. Query all hosts if their roles are unknown, or no control plane node has etcd."""
-    app, nodes = cluster.app, cluster.hosts
-    named = {host.name for host in cluster.named}
+def _read_from_hosts(cluster: Topology, record: Record | None, reason: str, say: Callable[[str], None]) -> Etcd:
+    """Read etcd's status over SSH. `record` is the newest snapshot's, and `reason` says why the API is not used."""
+    app = cluster.app
+    all_hosts = list(cluster.hosts)
     control_planes = [host.name for host in cluster.control_planes]
-    names = (
-        control_planes
-        if set(control_planes) - named or any(node.control_plane for node in cluster.nodes)
-        else list(nodes)
-    )
-    say(f"{why}; using the control plane nodes from {cluster.source}: {', '.join(names)}")
+    names = control_planes if _knows_roles(cluster) else all_hosts
+    say(f"{reason}; using the control plane nodes from {cluster.source}: {', '.join(names)}")
     app.machines.add_nodes(list(topology.known_hosts(app).values()))  # a backup destination may be on any of them
     cluster.connect()
-    known_cas = {ca_sha256 for ca_sha256 in (record and record.ca_sha256, app.session.ca_sha256) if ca_sha256}
 
-    def read(names: Sequence[str]) -> Etcd:
-        hosts, unreached = etcds.read_hosts(app.reader, names, all_may_be_off=True)
-        if cluster.source != topology.NAMED:
-            hosts, unreached = etcds.add_service_hosts(cluster, hosts, unreached)
-        # If no host has a known CA, the cluster's CA may have been replaced.
-        if any(host.ca_sha256 in known_cas for host in hosts.values()):
-            for name in [n for n, host in hosts.items() if n not in named and host.foreign(known_cas)]:
-                del hosts[name]
-                unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
-        return etcds.with_members(app.reader, record.cluster if record else "", app.clock.wall(), hosts, unreached)
+    etcd = _query_hosts(cluster, names, record)
+    found_etcd = any(host.how or host.external for host in etcd.hosts.values())
+    if etcd.hosts and not found_etcd and len(names) < len(all_hosts):
+        etcd = _query_hosts(cluster, all_hosts, record)  # etcd may run on a worker node
 
-    etcd = read(names)
-    if etcd.hosts and len(names) < len(nodes) and not any(host.how or host.external for host in etcd.hosts.values()):
-        etcd = read(list(nodes))
+    known_cas = _known_cas(app, record)
     for name, host in etcd.hosts.items():
         if host.foreign(known_cas):
             say(f"{name}: its CA has changed: is this a different cluster, or was the CA replaced?")
-    relevant = {name: host for name, host in etcd.hosts.items() if host.how or host.servers or name in control_planes}
-    return replace(etcd, hosts=relevant or etcd.hosts)
+    without_workers = {
+        name: host for name, host in etcd.hosts.items() if host.how or host.servers or name in control_planes
+    }
+    return replace(etcd, hosts=without_workers or etcd.hosts)
+
+
+def _knows_roles(cluster: Topology) -> bool:
+    """Return whether any source other than --via says which hosts are control plane nodes."""
+    named = {host.name for host in cluster.named}
+    if any(host.name not in named for host in cluster.control_planes):
+        return True
+    return any(node.control_plane for node in cluster.nodes)
+
+
+def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None) -> Etcd:
+    """Query these hosts. One that has joined another cluster counts as unreachable, unless the user named it."""
+    app = cluster.app
+    hosts, unreached = etcd_status.read_hosts(app.reader, names, all_may_be_off=True)
+    if cluster.source != topology.NAMED:
+        hosts, unreached = etcd_status.add_service_hosts(cluster, hosts, unreached)
+    known_cas = _known_cas(app, record)
+    named = {host.name for host in cluster.named}
+    # If no host has a known CA, the cluster's CA may have been replaced, so all hosts are kept.
+    if any(host.ca_sha256 in known_cas for host in hosts.values()):
+        for name, host in list(hosts.items()):
+            if name not in named and host.foreign(known_cas):
+                del hosts[name]
+                unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
+    cluster_name = record.cluster if record else ""
+    return etcd_status.with_members(app.reader, cluster_name, app.clock.wall(), hosts, unreached)
+
+
+def _known_cas(app: Connection, record: Record | None) -> set[str]:
+    """Return the SHA-256 of the cluster's CA according to the kubeconfig, and according to the snapshot."""
+    checksums = set()
+    if app.session.ca_sha256:
+        checksums.add(app.session.ca_sha256)
+    if record and record.ca_sha256:
+        checksums.add(record.ca_sha256)
+    return checksums
 
 
 # ---- one host --------------------------------------------------------------------------------------------------------
@@ -128,27 +155,43 @@ def ensure_address_known(
             raise
     except (ApiUnreachable, ApiUnauthorized) as err:
         cluster = topology.only_named(app, err, [node])
-        sure = bool(record and records_of_this_cluster(app, [record]))
-        if record and not sure and app.session.ca_sha256 and record.ca_sha256:
-            record = None  # it belongs to another cluster
-        found = topology.find_host(app, node, replace(hosts_of_record(app, record), certain=sure) if record else None)
-        if not found and not chosen:
+        usable_record = record if record and not _is_from_other_cluster(app, record) else None
+        if match := _find_address(app, node, usable_record):
+            host, source = match
+        elif chosen:
+            host = cluster.named[0]
+            source = "its name"
+        else:
             err.remedy += "\nor pass --via HOST with a control plane node, or --here to use this machine"
             raise
-        host, source = found or (cluster.named[0], "its name")
         say(f"{_describe_api_error(err)}: the address of {node} comes from {source}")
         app.machines.add_nodes([host])
-        _refuse_foreign(cluster, node, {app.session.ca_sha256, record.ca_sha256 if record else ""} - {""}, say)
+        _refuse_foreign(cluster, node, _known_cas(app, usable_record), say)
 
 
-def _refuse_foreign(cluster: Topology, node: str, known: Collection[str], say: Callable[[str], None]) -> None:
+def _is_from_other_cluster(app: Connection, record: Record) -> bool:
+    """Return whether a snapshot is known to come from another cluster. That requires both CAs to be known."""
+    can_compare_cas = bool(app.session.ca_sha256 and record.ca_sha256)
+    return can_compare_cas and not records_of_this_cluster(app, [record])
+
+
+def _find_address(app: Connection, node: str, record: Record | None) -> tuple[Node, str] | None:
+    """Look up a node on this machine and in the record. Return it with a description of where it was found."""
+    recorded_hosts = None
+    if record:
+        is_from_this_cluster = bool(records_of_this_cluster(app, [record]))
+        recorded_hosts = replace(hosts_of_record(app, record), certain=is_from_this_cluster)
+    return topology.find_host(app, node, recorded_hosts)
+
+
+def _refuse_foreign(cluster: Topology, node: str, known_cas: Collection[str], say: Callable[[str], None]) -> None:
     """Raise if the host has none of these CAs. Warn if the CAs cannot be compared."""
     ca_file = f"{cluster.layout(node).pki}/ca.crt"
-    done = cluster.app.host(node).run(["sha256sum", ca_file], timeout_s=30.0, repeatable=True)
-    ca_sha256 = done.text.partition(" ")[0] if done.rc == 0 else ""
-    if not ca_sha256 or not known:
+    result = cluster.app.host(node).run(["sha256sum", ca_file], timeout_s=30.0, repeatable=True)
+    ca_sha256 = result.text.partition(" ")[0] if result.rc == 0 else ""
+    if not ca_sha256 or not known_cas:
         say(f"{node}: cannot determine which cluster it belongs to")
-    elif ca_sha256 not in known:
+    elif ca_sha256 not in known_cas:
         raise Refused(
             f"{node} has an unknown CA ({ca_sha256[:16]}…): it belongs to a different cluster, or the CA was replaced",
             remedy="choose another host with --via HOST, or use this machine with --here",
@@ -161,31 +204,44 @@ def _refuse_foreign(cluster: Topology, node: str, known: Collection[str], say: C
 def hosts_of_record(app: Connection, record: Record) -> RecordedHosts:
     """Return the hosts of API servers and members at the time of a snapshot."""
     # Other sources may know more about a host, such as its boot ID, or that it is a kind container.
-    return RecordedHosts(f"snapshot {record.name}", _members(record, topology.known_hosts(app)))
+    return RecordedHosts(f"snapshot {record.name}", _recorded_nodes(record, topology.known_hosts(app)))
 
 
-def _members(record: Record, known: Mapping[str, Node]) -> tuple[Node, ...]:
+def _recorded_nodes(record: Record, known: Mapping[str, Node]) -> tuple[Node, ...]:
+    """Return the hosts that a record lists. If it lists none, derive them from the peer URLs of its members."""
     if record.hosts:
         recorded = (node_at(host.name, host.address, host.provider, control_plane=True) for host in record.hosts)
-        return tuple(_same(node, known.get(node.name)) for node in recorded)
-    nodes, names = [], {member.name for member in record.members}
-    at = {node.internal_ip or destination_of(node): node for node in known.values()}
-    for member in (m for m in record.members if m.name):
+        return tuple(_prefer_known(node, known.get(node.name)) for node in recorded)
+    nodes = []
+    for member in record.members:
+        if not member.name:  # it has never started
+            continue
         address = urlsplit(member.peer_urls[0]).hostname or ""
         if _LOOPBACK.match(address):  # the address would refer to this machine
             continue
-        node = known.get(member.name)
-        if node is None or node.internal_ip != address:
-            # Only kubeadm names a member after its node. Such a member's address may now belong to another node.
-            node = (at.get(address) if record.node not in names else None) or Node.at(member.name, address)
+        node = _node_of_member(member, address, record, known)
         nodes.append(replace(node, roles=(CONTROL_PLANE,)))
     return tuple(nodes)
 
 
-def _same(recorded: Node, known: Node | None) -> Node:
+def _node_of_member(member: Peer, address: str, record: Record, known: Mapping[str, Node]) -> Node:
+    """Return the known node on which a member ran, or else a new one with the member's name and address."""
+    node = known.get(member.name)
+    if node and node.internal_ip == address:
+        return node
+    # kubeadm names members after their nodes. Then a node with another name has only inherited the address.
+    members_have_node_names = any(peer.name == record.node for peer in record.members)
+    by_address = {host.internal_ip or destination_of(host): host for host in known.values()}
+    if address in by_address and not members_have_node_names:
+        return by_address[address]
+    return Node.at(member.name, address)
+
+
+def _prefer_known(recorded: Node, known: Node | None) -> Node:
     """Return the known host if it is still at the recorded address, or else the recorded host."""
-    same = known and (known.internal_ip, known.provider_id) == (recorded.internal_ip, recorded.provider_id)
-    return replace(known, roles=recorded.roles) if known and same else recorded
+    if known and known.internal_ip == recorded.internal_ip and known.provider_id == recorded.provider_id:
+        return replace(known, roles=recorded.roles)
+    return recorded
 
 
 def _newest_record(app: Connection, repository: Repository, say: Callable[[str], None]) -> Record | None:
@@ -193,14 +249,18 @@ def _newest_record(app: Connection, repository: Repository, say: Callable[[str],
     catalogues, failed = repository.catalogues()
     for url, err in failed:
         say(f"cannot read {url}: {err}")
-    records = (held.record for catalogue in catalogues for held in catalogue.snapshots if _members(held.record, {}))
+    records = [copy.record for copy in all_copies(catalogues) if _recorded_nodes(copy.record, known={})]
     return max(records_of_this_cluster(app, records), key=lambda record: record.at, default=None)
 
 
 def records_of_this_cluster(app: Connection, records: Iterable[Record]) -> list[Record]:
     """Return the records with the kubeconfig's CA, or else those from runs against this API server."""
-    records, ca_sha256 = list(records), app.session.ca_sha256
-    if same := [record for record in records if ca_sha256 and record.ca_sha256 == ca_sha256]:
-        return same
-    known = {run.run for run in runs_on(app.session)} if records else set()
-    return [record for record in records if record.run in known]
+    candidates = list(records)
+    if not candidates:
+        return []
+    ca_sha256 = app.session.ca_sha256
+    with_same_ca = [record for record in candidates if record.ca_sha256 == ca_sha256]
+    if ca_sha256 and with_same_ca:
+        return with_same_ca
+    run_ids = {run.run for run in runs_on(app.session)}
+    return [record for record in candidates if record.run in run_ids]

@@ -30,7 +30,7 @@ class BackupRequest:
     name: str = ""  # the name of the plan
     node: str = ""  # where the snapshot is taken; "" for a healthy follower
     destinations: tuple[str, ...] = ()  # none for this user's directory
-    reason: str = "manual"  # one of `etcd.backup.records.REASONS`
+    reason: str = "manual"  # one of `backup_store.records.REASONS`
     recipients: tuple[str, ...] = ()  # age public keys; none for no encryption
     level: int | None = 3  # the compression level of zstd; None for no compression
     recovery: bool = True  # also store a recovery set. This needs a recipient
@@ -53,8 +53,8 @@ class BackupRequest:
 def backup(request: BackupRequest) -> Plan:
     staged = f"staging/{request.name}.db"
     recovery = f"staging/{request.name}.recovery.tar" if request.recovery else ""
-    away: dict[str, Any] = {"without_api": True, "lock": request.lock} if request.lock else {}
-    common: dict[str, Any] = {"file": staged, "destinations": request.destinations, "recovery": recovery}
+    lock_params: dict[str, Any] = {"without_api": True, "lock": request.lock} if request.lock else {}
+    store_params: dict[str, Any] = {"file": staged, "destinations": request.destinations, "recovery": recovery}
     build = PlanBuilder(plan=request.name)
 
     def in_order() -> Iterator[Step[Any]]:
@@ -62,23 +62,28 @@ def backup(request: BackupRequest) -> Plan:
         if request.superseded:
             yield step(steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
         for node, plan in request.abandoned:
+            # The builder fills in this plan's name, but the files to delete belong to the failed plan.
             tidy = build.step(node, TidyHost.Params(), FILE_S, mark=f"/{plan}")
             yield replace(tidy, params=TidyHost.Params(plan=plan))
-        around: dict[str, Any] = {"hosts": request.hosts, "control_planes": request.servers}
-        yield step(TakeSnapshot.Params(file=staged, reason=request.reason, **around, **away), SNAPSHOT_S)
+        snapshot = TakeSnapshot.Params(
+            file=staged, reason=request.reason, hosts=request.hosts, control_planes=request.servers, **lock_params
+        )
+        yield step(snapshot, SNAPSHOT_S)
         if request.drill:
             yield step(DrillSnapshot.Params(file=staged), DRILL_S)
         if recovery:
             collect = steps.StoreRecoverySet.Params(
-                file=recovery, recipients=request.recipients, snapshot=staged, **away
+                file=recovery, recipients=request.recipients, snapshot=staged, **lock_params
             )
             yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
         store = steps.StoreSnapshot.Params(
-            recipients=request.recipients, level=request.level, pin=request.pin, used=request.used, **common
+            recipients=request.recipients, level=request.level, pin=request.pin, used=request.used, **store_params
         )
         yield step(store, STORE_S)
         if request.keep:
-            yield step(steps.ApplyRetention.Params(keep=request.keep, unfinished=request.unfinished, **common), FILE_S)
+            yield step(
+                steps.ApplyRetention.Params(keep=request.keep, unfinished=request.unfinished, **store_params), FILE_S
+            )
         yield step(steps.UnstageFiles.Params(), FILE_S)
         yield step(TidyHost.Params(), FILE_S)
         if recovery:
@@ -91,6 +96,7 @@ def backup(request: BackupRequest) -> Plan:
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
+    """Plan the cleanup of a backup's temporary files. Stored snapshots stay."""
     lock = next((s.params.lock for s in plan.steps_of(TakeSnapshot.Params)), "")
     build = PlanBuilder(of_run=run, without_api=bool(lock), lock=lock)
     leftovers: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]

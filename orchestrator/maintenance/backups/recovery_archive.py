@@ -27,8 +27,10 @@ from orchestrator.maintenance.backups.recovery_set import (
 
 #: etcd's binaries make up most of a set.
 LIMIT_BYTES = 1 << 30
-#: In the archive for a host: the directory with the host's files, and the configuration of `kubeadm init`.
-HOST, CONFIGURATION = "host", "kubeadm.yaml"
+#: In the archive for a new host: the directory with the host's files.
+HOST = "host"
+#: In the same archive: the configuration of `kubeadm init`.
+CONFIGURATION = "kubeadm.yaml"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +54,11 @@ class RecoverySet:
 def with_configuration(archive: bytes, configuration: Callable[[], str]) -> bytes:
     """Add kubeadm's configuration to a set from a host without kubectl. It is fetched only if the set lacks it."""
     with _open(io.BytesIO(archive), "the collected archive") as tar:
-        complete = CONFIGMAPS in map(_path, tar.getnames())
-    if complete or not (text := configuration()):
+        complete = CONFIGMAPS in map(_path_in_set, tar.getnames())
+    if complete:
+        return archive
+    text = configuration()
+    if not text:
         return archive
     item = {
         "apiVersion": "v1",
@@ -78,7 +83,7 @@ def _append(archive: bytes, name: str, content: bytes) -> bytes:
 
 def read(archive: IO[bytes], where: str) -> RecoverySet:
     files = _unpack(archive, where)
-    return RecoverySet(files, recovery_set.parse_set(_texts(files), files.keys()))
+    return RecoverySet(files, recovery_set.parse_set(_decode_config_files(files), files.keys()))
 
 
 def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
@@ -88,16 +93,18 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
     never on the nodes, such as the key of an external CA, is only a warning, because no backup could contain it.
     """
     files = _unpack(archive, f"the archive from {node}")
-    texts = _texts(files)
+    texts = _decode_config_files(files)
     optional = recovery_set.optional_files(texts, files)
     missing = recovery_set.missing_files(texts, files)
-    if lost := [path for path in missing if path not in optional]:
+    if required := [path for path in missing if path not in optional]:
         # Source: `collect_recovery_set.sh`.
-        remedies = [f"check that the API server responds, or install kubectl on {node}"] if CONFIGMAPS in lost else []
-        if set(lost) - {CONFIGMAPS}:
+        remedies = (
+            [f"check that the API server responds, or install kubectl on {node}"] if CONFIGMAPS in required else []
+        )
+        if set(required) - {CONFIGMAPS}:
             remedies.append(f"find out why these files are missing on {node}")
         raise BackupError(
-            f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(lost)}",
+            f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(required)}",
             remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
         )
     by_hand = "`etcd restore --onto` cannot use its recovery set, so you would have to rebuild manually"
@@ -130,15 +137,19 @@ def _unpack(archive: IO[bytes], where: str) -> dict[str, ArchivedFile]:
         for entry in tar:
             content = tar.extractfile(entry) if entry.isfile() else None
             if content is not None:
-                files[_path(entry.name)] = ArchivedFile(
-                    content.read(), entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime
+                files[_path_in_set(entry.name)] = ArchivedFile(
+                    content.read(), mode=entry.mode & 0o7777, uid=entry.uid, gid=entry.gid, modified_s=entry.mtime
                 )
-    if strange := [name for name in files if ".." in name.split("/")]:
-        raise SnapshotInvalid(f"{where} contains the invalid path {strange[0]}", remedy="find out what wrote that file")
+    if unsafe_paths := [name for name in files if ".." in name.split("/")]:
+        raise SnapshotInvalid(
+            f"{where} contains the invalid path {unsafe_paths[0]}", remedy="find out what wrote that file"
+        )
     return files
 
 
-def _texts(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
+def _decode_config_files(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
+    """Return path -> text of the layout, kubeadm's ConfigMaps, the manifests and the kubelet's settings."""
+
     def decode(paths: Iterable[str]) -> dict[str, str]:
         return {path: files[path].content.decode(errors="replace") for path in paths if path in files}
 
@@ -146,7 +157,7 @@ def _texts(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
     return texts | decode(recovery_set.kubelet_files(recovery_set.layout_of(texts)))
 
 
-def _path(name: str) -> str:
+def _path_in_set(name: str) -> str:
     """Return the key in `RecoverySet.files`. The host packs its files without the leading slash."""
     name = name.removeprefix("./")
     return name if name == CONFIGMAPS or name.startswith("tools/") else f"/{name}"
@@ -154,8 +165,9 @@ def _path(name: str) -> str:
 
 def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMember], aside: str) -> bytes:
     """Pack the files of one control plane node as a tar archive. Its static pods go into the directory `aside`."""
-    members, out = tuple(members), io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as tar:
+    members = tuple(members)
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
         for path, file in sorted(source.files.items()):
             if not path.startswith("/") or path in SIGNED or _is_kubeconfig(path):
                 continue
@@ -169,7 +181,7 @@ def pack_for_node(source: RecoverySet, node: NewMember, members: Iterable[NewMem
         if tool := source.info.restore_tool:
             _add(tar, TOOL, replace(source.files[tool], mode=0o700, uid=0, gid=0))
         _add(tar, CONFIGURATION, ArchivedFile(recovery_set.init_configuration(source.info, node).encode()))
-    return out.getvalue()
+    return archive.getvalue()
 
 
 def _is_kubeconfig(path: str) -> bool:
@@ -179,6 +191,9 @@ def _is_kubeconfig(path: str) -> bool:
 
 def _add(tar: tarfile.TarFile, name: str, file: ArchivedFile) -> None:
     entry = tarfile.TarInfo(name)
-    entry.size, entry.mtime = len(file.content), file.modified_s
-    entry.mode, entry.uid, entry.gid = file.mode, file.uid, file.gid
+    entry.size = len(file.content)
+    entry.mtime = file.modified_s
+    entry.mode = file.mode
+    entry.uid = file.uid
+    entry.gid = file.gid
     tar.addfile(entry, io.BytesIO(file.content))

@@ -3,6 +3,8 @@
 A set comes from one control plane node. The CAs, the service account key, the API server's own files and the structure
 of the manifests are the same on every control plane node, so they are copied. Certificates, kubeconfigs, names and
 addresses differ, so they are created or replaced.
+
+In this module, `files` are all paths in a set, and `texts` maps the paths of its configuration files to their text.
 """
 
 from __future__ import annotations
@@ -21,50 +23,69 @@ from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable, Refused
 
 #: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
-PKI, MANIFESTS = HostLayout().pki, "/etc/kubernetes/manifests"
+PKI = HostLayout().pki
+MANIFESTS = "/etc/kubernetes/manifests"
 #: The paths of kubeadm's ConfigMaps, the restore tool and etcdctl in the set. All others are absolute host paths.
-CONFIGMAPS, TOOL, CLIENT = "configmaps.yaml", "tools/etcdutl", "tools/etcdctl"
+CONFIGMAPS = "configmaps.yaml"
+TOOL = "tools/etcdutl"
+CLIENT = "tools/etcdctl"
 #: The host's `HostLayout` as JSON. Earlier releases ignore files in `tools`, and their sets do not have this one.
 LAYOUT = "tools/layout.json"
 #: Files that kubeadm cannot create again. Source: kubeadm's documentation, "Manual certificate distribution".
 SHARED = tuple(
     f"{PKI}/{name}"
     for name in (
-        "ca.crt", "ca.key", "etcd/ca.crt", "etcd/ca.key", "front-proxy-ca.crt", "front-proxy-ca.key", "sa.key",
+        "ca.crt",
+        "ca.key",
+        "etcd/ca.crt",
+        "etcd/ca.key",
+        "front-proxy-ca.crt",
+        "front-proxy-ca.key",
+        "sa.key",
         "sa.pub",
     )
-)  # fmt: skip
+)
 #: Keys that may be kept elsewhere. Source: kubeadm's documentation, "External CA mode".
-_KEYS = frozenset(path for path in SHARED if path.endswith("ca.key"))
+_CA_KEYS = frozenset(path for path in SHARED if path.endswith("ca.key"))
 #: Files that are missing if etcd is not a kubeadm static pod.
-_ETCD = frozenset((f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key"))
+_STACKED_ETCD_FILES = frozenset((f"{MANIFESTS}/etcd.yaml", f"{PKI}/etcd/ca.crt", f"{PKI}/etcd/ca.key"))
 #: Per-node certificates and keys, which kubeadm creates on each node. Source: `kubeadm init phase certs all`,
 #: 1.36.
 SIGNED = tuple(
     f"{PKI}/{name}.{end}"
     for name in (
-        "apiserver", "apiserver-kubelet-client", "apiserver-etcd-client", "front-proxy-client", "etcd/server",
-        "etcd/peer", "etcd/healthcheck-client",
+        "apiserver",
+        "apiserver-kubelet-client",
+        "apiserver-etcd-client",
+        "front-proxy-client",
+        "etcd/server",
+        "etcd/peer",
+        "etcd/healthcheck-client",
     )
     for end in ("crt", "key")
-)  # fmt: skip
+)
 #: The kubelet's files. A node's name and address may be in any of them. Source: "Configuring each kubelet in your
 #: cluster using kubeadm": user flags are in /etc/default with deb packages, in /etc/sysconfig with rpm packages.
 KUBELET = (
-    "/var/lib/kubelet/config.yaml", "/var/lib/kubelet/instance-config.yaml", "/var/lib/kubelet/kubeadm-flags.env",
-    "/etc/default/kubelet", "/etc/sysconfig/kubelet",
-)  # fmt: skip
+    "/var/lib/kubelet/config.yaml",
+    "/var/lib/kubelet/instance-config.yaml",
+    "/var/lib/kubelet/kubeadm-flags.env",
+    "/etc/default/kubelet",
+    "/etc/sysconfig/kubelet",
+)
 
 #: Flags whose file the API server needs to start, or to read what is stored.
-_REQUIRED = re.compile(r"(-config|-config-file|-policy-file|-auth-file|-provider-config)$")
-#: Characters that sed(1) needs escaped, and what may follow a path in YAML or JSON.
-_SPECIAL, _PATH_ENDS = re.compile(r"[\\.*\[\]^$#&]"), r"""\([]/"', }]\|$\)"""
-_NAMING = re.compile(r"(--(?:name|hostname-override|provider-id)[= ])([^\s\"]+)")
+_REQUIRED_FILE_FLAG = re.compile(r"(-config|-config-file|-policy-file|-auth-file|-provider-config)$")
+#: Characters that sed(1) needs escaped.
+_SED_SPECIAL = re.compile(r"[\\.*\[\]^$#&]")
+#: A sed(1) group that matches what may follow a directory's path in YAML or JSON.
+_PATH_END = r"""\([]/"', }]\|$\)"""
+_NODE_NAME_FLAG = re.compile(r"(--(?:name|hostname-override|provider-id)[= ])([^\s\"]+)")
 _TWO_ADDRESSES = re.compile(r"--node-ip[= ][^\s\"]+,")
-_MEMBERS = re.compile(r"(--initial-cluster=)([^\s\"]+)")
-_ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
-_PROVIDER = re.compile(r"--provider-id[= ]([^\s\"]+)")
-_PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+_INITIAL_CLUSTER_FLAG = re.compile(r"(--initial-cluster=)([^\s\"]+)")
+_RUNTIME_ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
+_PROVIDER_ID_FLAG = re.compile(r"--provider-id[= ]([^\s\"]+)")
+_COMPONENTS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +114,13 @@ class RecoverySetInfo:
     kubelet_config: str = KUBELET[0]  # the file that the kubelet of the set's node reads
 
 
+@dataclass(frozen=True, slots=True)
+class _ClusterConfiguration:
+    text: str  # YAML
+    api_version: str
+    certificates_dir: str
+
+
 def layout_of(texts: Mapping[str, str]) -> HostLayout:
     """Return where the set's host had its files."""
     try:
@@ -108,9 +136,10 @@ def kubelet_files(layout: HostLayout) -> tuple[str, ...]:
 
 def why_not_rebuilt(texts: Mapping[str, str]) -> str:
     """Return how the set's node differs from those that a rebuild can create, as a phrase after its name, or ""."""
-    pki, etcd = layout_of(texts).pki, _manifests(texts).get("etcd")
+    pki = layout_of(texts).pki
+    etcd = _manifests(texts).get("etcd")
     if pki == PKI and CONFIGMAPS in texts:
-        pki = _cluster_configuration(texts[CONFIGMAPS])[2]
+        pki = _cluster_configuration(texts[CONFIGMAPS]).certificates_dir
     # Kubespray and minikube also bring their own kubelet unit, and names in /etc/hosts. A fresh machine has neither.
     if pki != PKI:
         return f"has its certificates in {pki}"
@@ -133,8 +162,9 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
             f"--onto creates only kubeadm's default layout, but the recovery set's node {why}",
             remedy=f"rebuild manually from the files in the set: {suggest.orchestrator('help disaster-recovery')}",
         )
-    etcd, server = manifests["etcd"], manifests["kube-apiserver"]
-    configuration, version, _ = _cluster_configuration(texts[CONFIGMAPS])
+    etcd = manifests["etcd"]
+    server = manifests["kube-apiserver"]
+    configuration = _cluster_configuration(texts[CONFIGMAPS])
     settings = kubelet_files(layout_of(texts))
     kubelet = "\n".join(texts.get(path, "") for path in settings)
     return RecoverySetInfo(
@@ -142,11 +172,11 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
         address=server.flag("advertise-address"),
         data=_data_directory(etcd),
         manifests=manifests,
-        configuration=configuration,
-        api_version=version,
+        configuration=configuration.text,
+        api_version=configuration.api_version,
         port=server.flag("secure-port") or "6443",
-        runtime=_first_match(_ENDPOINT, kubelet),
-        provider=_first_match(_PROVIDER, kubelet),
+        runtime=_first_match(_RUNTIME_ENDPOINT, kubelet),
+        provider=_first_match(_PROVIDER_ID_FLAG, kubelet),
         hostname_override="--hostname-override" in kubelet,
         restore_tool=_restore_tool(etcd, files),
         kubelet_files=settings,
@@ -164,12 +194,14 @@ def _restore_tool(etcd: Manifest, files: Collection[str]) -> str:
 
 
 def missing_files(texts: Mapping[str, str], files: Collection[str]) -> tuple[str, ...]:
-    """Return the paths of required files that the set lacks, or that cannot be parsed. Arguments as `parse_set`."""
+    """Return the paths of required files that the set lacks, or that cannot be parsed."""
     manifests = _manifests(texts)
-    missing = [f"{MANIFESTS}/{name}.yaml" for name in _PROGRAMS if name not in manifests]
+    missing = [f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS if name not in manifests]
     missing += [path for path in (*_in_certificate_directory(SHARED, texts), CONFIGMAPS) if path not in files]
     if server := manifests.get("kube-apiserver"):
-        missing += [p for flag, p in referenced_files(server.text) if _REQUIRED.search(flag) and p not in files]
+        missing += [
+            p for flag, p in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag) and p not in files
+        ]
     return tuple(missing)
 
 
@@ -191,23 +223,27 @@ def encryption_config_path(text: str) -> str:
 
 def kms_socket_script(text: str) -> str:
     """Return a script for sed(1) that replaces the sockets of KMS plugins with their paths on the host."""
-    # Replaced sockets are marked until the end: a path of the host may also be a mount path in the container.
+    # Replaced sockets are written as `unix:@` until the end, so that a later line cannot replace them again.
     lines = []
-    for inner, outer in Manifest("kube-apiserver", text).mounts:
-        one, other = (_SPECIAL.sub(r"\\\g<0>", path) for path in (inner, outer))
-        lines.append(f"s#unix://*{one}{_PATH_ENDS}#unix:@{other}\\1#g")
+    for container_path, host_path in Manifest("kube-apiserver", text).mounts:
+        lines.append(f"s#unix://*{_escape_for_sed(container_path)}{_PATH_END}#unix:@{_escape_for_sed(host_path)}\\1#g")
     return "".join(f"{line}\n" for line in [*lines, "s#unix:@#unix://#g"])
+
+
+def _escape_for_sed(path: str) -> str:
+    return _SED_SPECIAL.sub(r"\\\g<0>", path)
 
 
 def optional_files(texts: Mapping[str, str], files: Collection[str]) -> frozenset[str]:
     """Return the required files that some clusters do not have on their hosts. Such clusters are rebuilt manually."""
-    optional = _KEYS if f"{MANIFESTS}/etcd.yaml" in files else _KEYS | _ETCD
+    optional = _CA_KEYS if f"{MANIFESTS}/etcd.yaml" in files else _CA_KEYS | _STACKED_ETCD_FILES
     return frozenset(_in_certificate_directory(optional, texts))
 
 
 def rebuild_warnings(info: RecoverySetInfo, texts: Mapping[str, str]) -> tuple[str, ...]:
     """Return what an operator should know about a complete set before a rebuild."""
-    node, warnings = info.node, []
+    node = info.node
+    warnings = []
     if not info.restore_tool:
         warnings.append(f"the recovery set of {node} contains no etcdutl: new machines will need their own")
     if info.kubelet_config != KUBELET[0]:
@@ -226,22 +262,23 @@ def kubelet_unit_warning(info: RecoverySetInfo) -> str:
 
 def _manifests(texts: Mapping[str, str]) -> dict[str, Manifest]:
     """Return the static pods that the set contains."""
-    paths = {name: f"{MANIFESTS}/{name}.yaml" for name in _PROGRAMS}
+    paths = {name: f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS}
     return {name: Manifest(path, texts[path]) for name, path in paths.items() if path in texts}
 
 
-def _cluster_configuration(text: str) -> tuple[str, str, str]:
-    """Return kubeadm's ClusterConfiguration out of the ConfigMaps, its API version, and its certificate directory."""
+def _cluster_configuration(text: str) -> _ClusterConfiguration:
+    """Find kubeadm's ClusterConfiguration in a YAML list of ConfigMaps."""
     try:
         items = yaml.safe_load(text)["items"]
         configuration = next(i["data"]["ClusterConfiguration"] for i in items if "ClusterConfiguration" in i["data"])
         parsed = yaml.safe_load(configuration)
-        version, directory = str(parsed["apiVersion"]), parsed.get("certificatesDir", PKI)
+        version = str(parsed["apiVersion"])
+        directory = parsed.get("certificatesDir", PKI)
     except (yaml.YAMLError, StopIteration, KeyError, TypeError, AttributeError) as err:
         raise FactUnreadable(
             f"the recovery set has no kubeadm ClusterConfiguration ({type(err).__name__})", remedy="use another set"
         ) from err
-    return str(configuration), version, str(directory).rstrip("/")
+    return _ClusterConfiguration(str(configuration), version, str(directory).rstrip("/"))
 
 
 def _data_directory(etcd: Manifest) -> str:
@@ -266,17 +303,17 @@ def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, 
                 f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
                 remedy=f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
             )
-        text = _NAMING.sub(lambda m: m[1] + _replace_whole(m[2], info.node, node.name), text)
+        text = _NODE_NAME_FLAG.sub(lambda m: m[1] + _replace_whole(m[2], info.node, node.name), text)
         text = _replace_whole(text, info.address, node.address)
     if path.endswith("/etcd.yaml"):
         cluster = ",".join(f"{m.name}={m.peer}" for m in members)
-        text = _MEMBERS.sub(lambda m: m[1] + cluster, text)
+        text = _INITIAL_CLUSTER_FLAG.sub(lambda m: m[1] + cluster, text)
     return text
 
 
 def _replace_whole(text: str, old: str, new: str) -> str:
     """Replace a name or an address, but not as a part of another: `10.0.0.1` in `10.0.0.11`, or `cp` in `cp-2`."""
-    colon = ":" if ":" in old else ""
+    colon = ":" if ":" in old else ""  # part of an IPv6 address; after anything else, it introduces a port
     return re.sub(rf"(?<![\w.{colon}-]){re.escape(old)}(?![\w.{colon}-])", lambda _: new, text)
 
 
@@ -289,7 +326,9 @@ def provider_id_for(info: RecoverySetInfo, node: str) -> str:
 def init_configuration(info: RecoverySetInfo, node: NewMember) -> str:
     """Return the configuration with which kubeadm creates certificates and kubeconfigs of `node`."""
     # Source: kubeadm's API, InitConfiguration.
-    registration = {"name": node.name, **({"criSocket": info.runtime} if info.runtime else {})}
+    registration = {"name": node.name}
+    if info.runtime:
+        registration["criSocket"] = info.runtime
     init = {
         "apiVersion": info.api_version,
         "kind": "InitConfiguration",

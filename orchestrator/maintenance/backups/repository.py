@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import difflib
 import fcntl
 import os
 import shutil
@@ -11,6 +10,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -46,13 +46,19 @@ from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
 from orchestrator.output.schema import Shape
-
-Failed = tuple[str, OrchestratorError]
+from orchestrator.spelling import closest
 
 #: The name prefix of temporary directories.
-_OPENED = "open-"
+_TEMP_PREFIX = "open-"
 #: Errors of one destination, after which the others are still tried.
 DESTINATION_ERRORS = (BackupError, HostError, ApiError)
+
+
+class DestinationFailure(NamedTuple):
+    """A destination that could not be read or written."""
+
+    url: str
+    error: OrchestratorError
 
 
 def default_directory() -> Path:
@@ -90,55 +96,64 @@ class Repository:
         ensure_destination_known(self._app, node)
         return self._app.host(node)
 
-    def catalogues(self, cluster: str = "") -> tuple[tuple[Catalogue, ...], tuple[Failed, ...]]:
+    def catalogues(self, cluster: str = "") -> tuple[tuple[Catalogue, ...], tuple[DestinationFailure, ...]]:
         """Read the snapshots of a cluster, or of all for "". Return what was read, and what could not be."""
-        contents, failed = [], []
+        contents = []
+        failed = []
         for url in self.urls:
             try:
                 content = catalogue.read(self.store(url))
                 snapshots = tuple(s for s in content.snapshots if cluster in ("", s.record.cluster))
                 contents.append(replace(content, snapshots=snapshots))
             except DESTINATION_ERRORS as err:
-                failed.append((url, err))
+                failed.append(DestinationFailure(url, err))
         return tuple(contents), tuple(failed)
 
     def find(self, name: str) -> StoredSnapshot:
         """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
         return self._choose(name, *self.catalogues())
 
-    def copies(self, name: str) -> tuple[tuple[StoredSnapshot, ...], tuple[str, ...], tuple[Failed, ...]]:
+    def copies(self, name: str) -> tuple[tuple[StoredSnapshot, ...], tuple[str, ...], tuple[DestinationFailure, ...]]:
         """Find all copies of a snapshot, the destinations without one, and those that could not be read."""
         contents, failed = self.catalogues()
-        copies = _copies(contents, self._choose(name, contents, failed).record)
-        having = {s.url for s in copies}
-        return copies, tuple(c.url for c in contents if c.url not in having), failed
+        copies = _copies_of(contents, self._choose(name, contents, failed).record)
+        urls_with_copy = {s.url for s in copies}
+        return copies, tuple(c.url for c in contents if c.url not in urls_with_copy), failed
 
-    def _choose(self, name: str, contents: Sequence[Catalogue], failed: Sequence[Failed]) -> StoredSnapshot:
+    def _choose(self, name: str, contents: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> StoredSnapshot:
         if not name:
             raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
-        copies = sorted((s for c in contents for s in c.snapshots), key=lambda s: -s.record.at)
-        if name == "last":
-            # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
-            now = self.now()
-            whole = [s for s in copies if not s.wrong and s.record.at <= now]
-            copies = ([s for s in whole if s.record.reason != "pre-restore"] or whole)[:1]
-        else:
-            exact = [s for s in copies if s.record.name == name]
-            copies = exact or [s for s in copies if s.record.name.startswith(name)]
-        names = sorted({s.record.name for s in copies})
+        newest_first = sorted(catalogue.all_copies(contents), key=lambda copy: -copy.record.at)
+        copies = self._matching(name, newest_first)
+        names = sorted({copy.record.name for copy in copies})
         if not names:
-            unread = "".join(f"; cannot read {url}: {err}" for url, err in failed)
-            known = [s.record.name for c in contents for s in c.snapshots]
-            known += [file.name for c in contents for file in c.unrecorded]
-            close = difflib.get_close_matches(name, known, n=1, cutoff=0.3) or known[:1]
-            hint = f"did you mean {close[0]}?" if close else "pass the destination that has it with --from"
-            raise BadUsage(
-                f"snapshot {name!r} not found in {', '.join(self.urls)}{unread}",
-                remedy=f"{hint}\nto list the snapshots: {suggest.orchestrator('etcd list')}",
-            )
+            raise self._not_found(name, contents, failed)
         if len(names) > 1:
             raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
-        return next((s for s in copies if not s.wrong), copies[0])
+        return next((copy for copy in copies if copy.is_complete), copies[0])
+
+    def _matching(self, name: str, newest_first: Sequence[StoredSnapshot]) -> list[StoredSnapshot]:
+        if name != "last":
+            exact = [copy for copy in newest_first if copy.record.name == name]
+            return exact or [copy for copy in newest_first if copy.record.name.startswith(name)]
+        # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
+        now = self.now()
+        usable = [copy for copy in newest_first if copy.is_complete and copy.record.at <= now]
+        preferred = [copy for copy in usable if copy.record.reason != "pre-restore"]
+        return preferred[:1] or usable[:1]
+
+    def _not_found(self, name: str, contents: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> BadUsage:
+        known = [copy.record.name for copy in catalogue.all_copies(contents)]
+        for content in contents:
+            known += [file.name for file in content.unrecorded]
+        hint = "pass the destination that has it with --from"
+        if known:
+            hint = f"did you mean {closest(name, known, min_similarity=0.3) or known[0]}?"
+        unread = "".join(f"; cannot read {url}: {err}" for url, err in failed)
+        return BadUsage(
+            f"snapshot {name!r} not found in {', '.join(self.urls)}{unread}",
+            remedy=f"{hint}\nto list the snapshots: {suggest.orchestrator('etcd list')}",
+        )
 
     def find_file(self, name: str) -> str:
         """Return the destination that has a file of this name; "" if there is none."""
@@ -153,17 +168,18 @@ class Repository:
             raise failure
         return ""
 
-    def rewrite(self, record: Record, **changes: object) -> tuple[tuple[str, ...], tuple[Failed, ...]]:
+    def rewrite(self, record: Record, **changes: object) -> tuple[tuple[str, ...], tuple[DestinationFailure, ...]]:
         """Change the record of a snapshot everywhere. Return where it is changed, and where that failed."""
         contents, unread = self.catalogues()
-        done, failed = [], list(unread)
-        for copy in _copies(contents, record):
+        updated = []
+        failed = list(unread)
+        for copy in _copies_of(contents, record):
             try:
                 self.rewrite_copy(copy, **changes)
-                done.append(copy.url)
+                updated.append(copy.url)
             except DESTINATION_ERRORS as err:
-                failed.append((copy.url, err))
-        return tuple(done), tuple(failed)
+                failed.append(DestinationFailure(copy.url, err))
+        return tuple(updated), tuple(failed)
 
     def rewrite_copy(self, copy: StoredSnapshot, **changes: object) -> None:
         """Change the record of one copy. The record is read again: it may have been pinned or deleted since."""
@@ -177,6 +193,7 @@ class Repository:
         return self._app.clock.wall()
 
     def fetch(self, url: str, part: Part, target: Path) -> None:
+        """Download one file of a snapshot, and compare its checksum with the record's."""
         self.store(url).get(part.file, target, limit_bytes=part.size_bytes)
         if (actual := encryption.measure(target).sha256) != part.sha256:
             raise SnapshotInvalid(
@@ -185,9 +202,8 @@ class Repository:
             )
 
 
-def _copies(contents: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
-    same = (record.name, record.sha256)
-    return tuple(s for c in contents for s in c.snapshots if (s.record.name, s.record.sha256) == same)
+def _copies_of(contents: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
+    return tuple(copy for copy in catalogue.all_copies(contents) if copy.is_copy_of(record))
 
 
 # ---- open a snapshot --------------------------------------------------------------------------------------------
@@ -230,7 +246,8 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
             try:
                 copy = repository.find(name)
             except BadUsage:
-                if not name or not (url := repository.find_file(name)):
+                url = repository.find_file(name) if name else ""
+                if not url:
                     raise
                 file = name  # from another tool
             else:
@@ -257,7 +274,8 @@ def _fetch_record(store: Store, snapshot: Path) -> None:
 def _verify_file(repository: Repository, path: Path, where: str, directory: Path) -> VerifiedSnapshot:
     """Decompress a file into `directory` if needed, and read it completely. Compare it with the record next to it."""
     record = read_record(path)
-    plain, trailer = foreign_snapshots.unpack(path, directory, repository.identities), repository.trailer
+    plain = foreign_snapshots.unpack(path, directory, repository.identities)
+    trailer = repository.trailer
     snapshot = examine(plain, trailer=trailer)
     if record and trailer and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(
@@ -279,10 +297,13 @@ def _open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[Ver
 
 
 def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) -> Path:
-    record, identities = copy.record, repository.identities
+    """Download a snapshot into `directory`, decrypt and decompress it, and return the resulting file."""
+    record = copy.record
+    identities = repository.identities
     if record.encrypted and not identities:
         raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
-    stored, plain = directory / record.data.file, directory / f"{record.name}.plain.db"
+    stored = directory / record.data.file
+    plain = directory / f"{record.name}.plain.db"
     repository.fetch(copy.url, record.data, stored)
     compressed = ".zst" in record.data.file.partition(records.DATA)[2]
     if not record.encrypted and not compressed:
@@ -312,7 +333,9 @@ class VerifiedCopies:
     first_intact: VerifiedSnapshot  # the first intact copy. Its file is deleted
     copies: tuple[Copy, ...] = ()  # the result for each destination that could be read; none for a file
     failures: tuple[OrchestratorError, ...] = ()  # why copies are damaged, and why destinations could not be read
-    unrecorded: tuple[Failed, ...] = ()  # the destinations whose record could not be updated, with the errors
+    unrecorded: tuple[
+        DestinationFailure, ...
+    ] = ()  # the destinations whose record could not be updated, with the errors
 
 
 def verify(repository: Repository, name: str) -> VerifiedCopies:
@@ -328,10 +351,10 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
         with open_verified(repository, name) as verified:
             return VerifiedCopies(verified)
     stored_copies, absent, unread = copies
-    whole: list[VerifiedSnapshot] = []
+    intact: list[VerifiedSnapshot] = []
     checked: list[Copy] = []
     failures: list[OrchestratorError] = []
-    unrecorded: list[Failed] = []
+    unrecorded: list[DestinationFailure] = []
     for copy in stored_copies:
         try:
             with _open_recorded(repository, copy) as verified:
@@ -340,19 +363,19 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
             checked.append(Copy(copy.url, wrong=str(err)))
             failures.append(err)
             continue
-        whole.append(verified)
+        intact.append(verified)
         checked.append(Copy(copy.url, recovery_set=recovery_set))
         try:
             repository.rewrite_copy(copy, verified=repository.now())
         except DESTINATION_ERRORS as err:
-            unrecorded.append((copy.url, err))
+            unrecorded.append(DestinationFailure(copy.url, err))
     failures += [err for _, err in unread]
-    if not whole:
+    if not intact:
         for other in failures[1:]:
             failures[0].add_note(str(other))
         raise failures[0]
     checked += [Copy(url, there=False) for url in absent]
-    return VerifiedCopies(whole[0], tuple(checked), tuple(failures), tuple(unrecorded))
+    return VerifiedCopies(intact[0], tuple(checked), tuple(failures), tuple(unrecorded))
 
 
 def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | None:
@@ -382,10 +405,10 @@ def temp_directory() -> Iterator[Path]:
     parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
         with _locked(parent):
-            for old in parent.glob(f"{_OPENED}*"):
+            for old in parent.glob(f"{_TEMP_PREFIX}*"):
                 with contextlib.suppress(BlockingIOError), _locked(old, wait=False):
                     shutil.rmtree(old, ignore_errors=True)
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_OPENED, dir=parent)))
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=parent)))
             stack.enter_context(_locked(directory))
         yield directory
 

@@ -1,18 +1,21 @@
-# `save_snapshot FILE TIMEOUT BYTES SHARE` needs that many free bytes. SHARE limits etcdctl's CPU, such as 10%, or is "".
+# `save_snapshot FILE TIMEOUT BYTES CPU_QUOTA` saves a snapshot of etcd, and fails unless BYTES are free on the disk.
+# CPU_QUOTA throttles etcdctl, such as 10%, or is "". etcdctl.sh reads the variables `patience` and `started_by`.
 . ./maintenance/etcd/etcdctl.sh
 save_snapshot() (
-  file=$1 patience=$2 needed=$3 share=$4
+  file=$1 patience=$2 needed=$3 cpu_quota=$4
   require_member
   [ -n "$(tool etcdctl)" ] || { echo "etcdctl was not found on this host or in etcd's container" >&2; exit 4; }
   dir=$(dirname -- "$file")
   unit="orchestrator-snapshot-$(basename -- "$dir")"
+  # An earlier attempt may still be running.
   systemctl stop "$unit-*" 2> /dev/null
   mkdir -p -m 700 -- "$dir"; rm -f -- "$file" "$file.part"
   free=$(df -P -B1 "$dir" | tail -n 1 | awk '{ print $4 }')
   [ "$free" -ge "$needed" ] || { echo "$dir has $free bytes free; the snapshot needs $needed" >&2; exit 5; }
-  if [ -n "$share" ]; then
+  if [ -n "$cpu_quota" ]; then
     started_by="systemd-run --quiet --collect --wait --pipe --property=Nice=19 --property=UMask=0077
-      --property=CPUQuota=$share --property=CPUQuotaPeriodSec=10ms --property=RuntimeMaxSec=$patience"
+      --property=CPUQuota=$cpu_quota --property=CPUQuotaPeriodSec=10ms --property=RuntimeMaxSec=$patience"
+    # SELinux may prevent systemd from starting a container's binary. Then only lower the priority.
     if $started_by "$(tool etcdctl)" version < /dev/null > /dev/null 2>&1
     then started_by="$started_by --unit=$unit-$$"; else started_by="nice -n 19"; fi
   fi

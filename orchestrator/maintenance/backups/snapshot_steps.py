@@ -37,7 +37,7 @@ from orchestrator.transport.locate import destination_of
 DOWNLOAD_S = 1800.0
 #: The local directory of files on their way to a destination.
 STAGING = "staging"
-_ENCRYPTED = ".zst.age"
+_ENCRYPTED_SUFFIX = ".zst.age"
 
 # `etcdctl snapshot save` takes one endpoint, and waits forever if it does not respond. It writes FILE.part, syncs it
 # and renames it. etcd sends as fast as the client reads, which slows down all other clients. So if systemd can start
@@ -46,9 +46,9 @@ _ENCRYPTED = ".zst.age"
 # Source: etcdctl; measured, docs/dev/benchmarks.md; systemd.resource-control(5); systemd 252, `is_clean_exit`.
 _SAVE = script(__file__, "save_snapshot.sh")
 #: The CPU quota. Before a restore, etcdctl has no quota, because speed matters more then.
-_SHARE = "10%"
+_CPU_QUOTA = "10%"
 #: The database may grow while it is copied.
-_ROOM = 1.1
+_SPACE_FACTOR = 1.1
 
 
 def record_name(file: str) -> str:
@@ -80,7 +80,7 @@ def write_record(path: Path, record: Record) -> None:
 
 def encrypted_snapshot(reader: ClusterReader, file: str) -> Path | None:
     """Return the encrypted form of a run's snapshot; None if there is none, or it is not complete yet."""
-    path = reader.local_file(file + _ENCRYPTED)
+    path = reader.local_file(file + _ENCRYPTED_SUFFIX)
     record = read_record(path)
     return path if record and record.encrypted else None
 
@@ -113,7 +113,7 @@ class TakeSnapshot(Converge):
 
     class Params(StepParams, frozen=True):
         file: str  # the local file of the snapshot
-        reason: str  # why it is taken: one of `etcd.backup.records.REASONS`
+        reason: str  # why it is taken: one of `backup_store.records.REASONS`
         hosts: tuple[RecordedHost, ...] = ()  # for the record
 
     class Facts(StepFacts, frozen=True, kw_only=True):
@@ -154,47 +154,52 @@ class TakeSnapshot(Converge):
     def _take(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         run.guard()
         name = step.params.file.rpartition("/")[2]
-        path = f"{STATE}/{step.params.plan}/{name}"
-        host, timeout_s = writer.host(step.node), step.timeout_s or DOWNLOAD_S
+        remote_path = f"{STATE}/{step.params.plan}/{name}"
+        host = writer.host(step.node)
+        timeout_s = step.timeout_s or DOWNLOAD_S
         etcd = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
         if etcd.service and "etcdctl" not in etcd.tools:
             raise Refused(f"{step.node} has no etcdctl", remedy=etcd.install("etcdctl"))
         # Any member of an external etcd may answer, also the largest.
         statuses = read_external_members(writer, step.node).statuses if etcd.external else [etcd.status]
-        needed = int(_ROOM * max((status.db_size_bytes for status in statuses if status), default=0))
-        share = "" if step.params.reason == "pre-restore" else _SHARE
-        argv = invocation(_SAVE, file=path, timeout=f"{timeout_s:.0f}s", needed=str(needed), share=share)
+        needed = int(_SPACE_FACTOR * max((status.db_size_bytes for status in statuses if status), default=0))
+        share = "" if step.params.reason == "pre-restore" else _CPU_QUOTA
+        argv = invocation(_SAVE, file=remote_path, timeout=f"{timeout_s:.0f}s", needed=str(needed), share=share)
         remedy = f"check that etcd is running on {step.node} and that {STATE} has free space"
         run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
         at = self.clock.wall()
-        local = writer.download(step.node, path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
+        local_path = writer.download(step.node, remote_path, step.params.file, timeout_s=DOWNLOAD_S, compared=False)
         try:
-            snapshot = examine(local)
-            server = _api_server(writer, etcd, step.params.control_planes)
+            snapshot = examine(local_path)
+            server = _api_server_host(writer, etcd, step.params.control_planes)
             _check_keys(snapshot, step.node, server, host_facts(writer, step.node))
         except OrchestratorError:
-            local.unlink(missing_ok=True)
+            local_path.unlink(missing_ok=True)
             raise
-        self._verified[local] = _file_version(local)
-        record = _record(writer, step, etcd, server, snapshot, at, run.run)
-        write_record(local, record)
-        host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
-        size_bytes, keys, revision = snapshot.size_bytes, snapshot.keys, snapshot.revision
-        run.emit("etcd.snapshot", file=str(local), size_bytes=size_bytes, keys=keys, revision=revision)
+        self._verified[local_path] = _file_version(local_path)
+        record = _build_record(writer, step, etcd, server, snapshot, at, run.run)
+        write_record(local_path, record)
+        host.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
+        run.emit(
+            "etcd.snapshot",
+            file=str(local_path),
+            size_bytes=snapshot.size_bytes,
+            keys=snapshot.keys,
+            revision=snapshot.revision,
+        )
 
 
 def _encrypt(reader: ClusterReader, step: Step[TakeSnapshot.Params], recipients: tuple[str, ...]) -> None:
     """Replace a snapshot with its encrypted form. The plain file goes last, so that this can be repeated."""
     path, record = staged_snapshot(reader, step.params.file)
-    target = path.with_name(path.name + _ENCRYPTED)
+    target = path.with_name(path.name + _ENCRYPTED_SUFFIX)
     target.unlink(missing_ok=True)
     data = msgspec.structs.replace(
         pack(path, target, level=3, recipients=recipients, sha256=record.sha256), file=target.name
     )
     write_record(path, msgspec.structs.replace(record, data=data, recipients=recipients))
-    if (
-        step.params.reason == "pre-restore"
-    ):  # the run compares it with the restored state, then deletes its staged files
+    if step.params.reason == "pre-restore":
+        # The run compares it with the restored state, then deletes its staged files.
         staged = reader.local_path(f"{STAGING}/{step.params.file}")
         staged.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.replace(staged)
@@ -208,9 +213,11 @@ def _file_version(path: Path) -> tuple[int, ...]:
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
-def _api_server(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
+def _api_server_host(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
     """Return the member's host if it has an API server, else the first control plane node that responds."""
-    for name in () if etcd.servers else control_planes:
+    if etcd.servers:
+        return etcd
+    for name in control_planes:
         with contextlib.suppress(HostError):
             if (host := parse_host(name, reader.ask(name, ETCD_HOST))).servers:
                 return host
@@ -220,8 +227,9 @@ def _api_server(reader: ClusterReader, etcd: EtcdHost, control_planes: Sequence[
 def _check_keys(snapshot: Snapshot, node: str, server: EtcdHost, host: HostFacts) -> None:
     """Check that a snapshot has the keys of the API server. Source: kube-apiserver, `--etcd-prefix`."""
     manifest = host.manifests.get("kube-apiserver")
-    root = f"/{((manifest.flag('etcd-prefix') if manifest else server.prefix) or 'registry').strip('/')}/"
-    # `prefixes` have only the beginning of a long root.
+    etcd_prefix = manifest.flag("etcd-prefix") if manifest else server.prefix
+    root = f"/{(etcd_prefix or 'registry').strip('/')}/"
+    # The snapshot's prefixes have two or three segments, so they may be longer or shorter than the root.
     if not any(f"{prefix}/".startswith(root) or root.startswith(f"{prefix}/") for prefix in snapshot.prefixes):
         raise FactUnreadable(
             f"the snapshot from {node} is not a backup of this cluster: "
@@ -231,7 +239,7 @@ def _check_keys(snapshot: Snapshot, node: str, server: EtcdHost, host: HostFacts
         )
 
 
-def _record(
+def _build_record(
     reader: ClusterReader, step: Step[Any], etcd: EtcdHost, server: EtcdHost, snapshot: Snapshot, at: float, run: str
 ) -> Record:
     host = host_facts(reader, step.node)
@@ -280,10 +288,10 @@ def _key_hash(reader: ClusterReader, node: str, revision: int) -> KeyHash | None
     """Ask the member for the hash of its keys at a revision; None if it is unavailable, as after a compaction."""
     # Source: seen on etcd 3.6.6: after a compaction the member may answer with the stored hash of a later revision, and
     # reports that revision. etcd 3.5 does not report the revision.
-    answer = parse_hash(reader.ask(node, ETCD_HASH, str(revision)))
-    if answer is None or answer.revision != revision:
+    response = parse_hash(reader.ask(node, ETCD_HASH, str(revision)))
+    if response is None or response.revision != revision:
         return None
-    return KeyHash(value=answer.hash, compact_revision=answer.compact_revision)
+    return KeyHash(value=response.hash, compact_revision=response.compact_revision)
 
 
 def recorded_hosts(
@@ -292,6 +300,10 @@ def recorded_hosts(
     """Return the hosts' addresses for a snapshot's record. With kubeadm, the member list already has them."""
     if any(host.stacked for host in hosts.values()):
         return ()
-    others = (host for host in saved_hosts(app).values() if destination_of(host))
-    places = {host.name: ("", host.provider_id) for host in others} | app.machines.places()
-    return tuple(RecordedHost(name, *places[name]) for name in (*hosts, *unreached) if name in places)
+    known = {}
+    for host in saved_hosts(app).values():
+        if destination_of(host):
+            known[host.name] = RecordedHost(host.name, address="", provider=host.provider_id)
+    for name, (address, provider_id) in app.machines.places().items():
+        known[name] = RecordedHost(name, address, provider_id)
+    return tuple(known[name] for name in (*hosts, *unreached) if name in known)

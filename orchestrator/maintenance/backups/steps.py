@@ -27,9 +27,10 @@ from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
 from orchestrator.shell import invocation, script
 
-_PROBLEM = ".lacks"
+#: The suffix of the file that `save_problem` writes next to a staged file.
+_PROBLEM_SUFFIX = ".lacks"
 #: Flags that refer to files that a component writes.
-_WRITTEN = re.compile(r"log-(path|file|dir|outputs)$|^(data|wal)-dir$")
+_OUTPUT_FILE_FLAG = re.compile(r"log-(path|file|dir|outputs)$|^(data|wal)-dir$")
 
 # Given the CAs, the service account key and its configuration, kubeadm can recreate everything else. The manifests
 # only contain the paths of files such as encryption keys and audit policies, so the script gets those paths, translated
@@ -53,13 +54,15 @@ class StoreRecoverySet(Converge):
         snapshot: str = ""  # the staged file of the snapshot that the set belongs to
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        there: bool  # the recovery set is staged on this machine
+        is_staged: bool = msgspec.field(name="there")  # the recovery set is staged on this machine
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(there=reader.local_file(step.params.file) is not None)
+        return self.Facts(is_staged=reader.local_file(step.params.file) is not None)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        return Done("collected") if facts.there else Needed("collect certificates, keys, manifests and configuration")
+        return (
+            Done("collected") if facts.is_staged else Needed("collect certificates, keys, manifests and configuration")
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
@@ -67,35 +70,47 @@ class StoreRecoverySet(Converge):
         run.guard()
         drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0
-        layout, manifests = writer.layout(step.node), host_facts(writer, step.node).manifests
-        flags = [pair for name, manifest in manifests.items() for pair in referenced_files(manifest.text, name)]
-        named = [*kubelet_files(layout), *(path for flag, path in flags if not _WRITTEN.search(flag))]
+        layout = writer.layout(step.node)
+        paths = list(kubelet_files(layout))
+        for component, manifest in host_facts(writer, step.node).manifests.items():
+            for flag, path in referenced_files(manifest.text, component):
+                if not _OUTPUT_FILE_FLAG.search(flag):
+                    paths.append(path)
         remedy = f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
-        argv = invocation(_COLLECT, paths=named)
+        argv = invocation(_COLLECT, paths=paths)
         result = run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy, private=True)
         archive = result.stdout
         try:
             archive = recovery.with_layout(archive, layout)
             archive = recovery.with_configuration(archive, lambda: _kubeadm_configuration(writer, step))
-            warnings, problem = recovery.check_collected(io.BytesIO(archive), step.node), None
+            warnings = recovery.check_collected(io.BytesIO(archive), step.node)
+            problem = None
         except (BackupError, FactUnreadable, Refused) as err:
-            warnings, problem = (), err
-        with memory_file() as memory:
-            memory.write(archive)
-            memory.flush()
-            memory.seek(0)
-            target = writer.local_path(step.params.file)
-            target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            part = target.with_name(f".{target.name}.part")
-            for old in (target, part, _problem_file(target)):
-                old.unlink(missing_ok=True)
-            pack(Path(f"/dev/fd/{memory.fileno()}"), part, level=3, recipients=step.params.recipients)
-            if problem:
-                save_problem(target, str(problem), problem.remedy)
-            part.replace(target)
+            warnings = ()
+            problem = err
+        target = writer.local_path(step.params.file)
+        _stage_recovery_set(archive, target, step.params.recipients, problem)
         run.emit("etcd.recovery", file=str(target), size_bytes=target.stat().st_size)
         for why in warnings:
             run.emit("etcd.reserved", level="warning", why=why)
+
+
+def _stage_recovery_set(
+    archive: bytes, target: Path, recipients: tuple[str, ...], problem: OrchestratorError | None
+) -> None:
+    """Encrypt the archive from memory into `target`. The file appears last, because it marks the step as done."""
+    with memory_file() as memory:
+        memory.write(archive)
+        memory.flush()
+        memory.seek(0)
+        target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        part = target.with_name(f".{target.name}.part")
+        for old in (target, part, _problem_file(target)):
+            old.unlink(missing_ok=True)
+        pack(Path(f"/dev/fd/{memory.fileno()}"), part, level=3, recipients=recipients)
+        if problem:
+            save_problem(target, str(problem), problem.remedy)
+        part.replace(target)
 
 
 class CheckComplete(Converge):
@@ -147,7 +162,7 @@ def has_problem(staged: Path) -> bool:
 
 
 def _problem_file(staged: Path) -> Path:
-    return staged.with_name(f"{staged.name}{_PROBLEM}")
+    return staged.with_name(f"{staged.name}{_PROBLEM_SUFFIX}")
 
 
 def _kubeadm_configuration(reader: ClusterReader, step: Step[Any]) -> str:
@@ -200,7 +215,9 @@ class StoreSnapshot(Converge):
         path, record = staged_snapshot(writer, step.params.file)
         failed: list[tuple[str, OrchestratorError]] = []
         done = [url for url, stored in facts.stored.items() if stored is True]
-        for url in (u for u in step.params.destinations if u not in done):
+        for url in step.params.destinations:
+            if url in done:
+                continue
             run.guard()
             try:
                 self._put(writer, step, path, record, url, run)
@@ -208,12 +225,12 @@ class StoreSnapshot(Converge):
             except OrchestratorError as err:
                 failed.append((url, err))
         if failed:
-            first = failed[0][1]
+            first_error = failed[0][1]
             for url, other in failed[1:]:
-                first.add_note(f"{url}: {other}")
+                first_error.add_note(f"{url}: {other}")
             nowhere = "no destination has it; the snapshot is still on this machine"
-            first.add_note(f"stored at {', '.join(done)}" if done else nowhere)
-            raise first
+            first_error.add_note(f"stored at {', '.join(done)}" if done else nowhere)
+            raise first_error
 
     def _put(
         self, writer: ClusterWriter, step: Step[Params], path: Path, record: Record, url: str, run: StepContext
@@ -246,8 +263,12 @@ class StoreSnapshot(Converge):
     def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
         """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
         if step.id not in self._packed:
-            level, recipients = step.params.level, step.params.recipients
-            target = path.with_name(path.name + (".zst" if level is not None else "") + (".age" if recipients else ""))
+            level = step.params.level
+            recipients = step.params.recipients
+            suffix = "" if level is None else ".zst"
+            if recipients:
+                suffix += ".age"
+            target = path.with_name(path.name + suffix)
             part = record.data
             if target != path:
                 target.unlink(missing_ok=True)
@@ -264,12 +285,10 @@ def _is_stored(reader: ClusterReader, step: Step[Any], url: str, record: Record)
         stored = catalogue.read(reader.read_store(destination.url, step.node, open_store)).snapshots
     except OrchestratorError as err:
         return str(err)
-    return any(
-        (s.record.name, s.record.sha256) == (record.name, record.sha256)
-        and not s.wrong
-        and destination.file in ("", s.record.data.file)
-        for s in stored
-    )
+    copies = [copy for copy in stored if copy.is_copy_of(record) and copy.is_complete]
+    if destination.file:
+        return any(copy.record.data.file == destination.file for copy in copies)
+    return bool(copies)
 
 
 # ---- retention --------------------------------------------------------------------------------------------------
@@ -289,9 +308,8 @@ class ApplyRetention(Converge):
         recovery: str  # the staged recovery set; "" without one
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        going: (
-            dict[str, dict[str, str]] | None
-        )  # destination -> snapshot -> why it is deleted; None before the snapshot
+        #: Destination -> snapshot -> why it is deleted. None until the new snapshot exists.
+        to_delete: dict[str, dict[str, str]] | None = msgspec.field(name="going")
         why: str = ""  # why nothing is deleted
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -300,24 +318,24 @@ class ApplyRetention(Converge):
         # may be complete.
         record = read_record(reader.local_file(step.params.file))
         if record is None:
-            return self.Facts(going=None)
+            return self.Facts(to_delete=None)
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
-            return self.Facts(going={}, why="the new recovery set is incomplete")
+            return self.Facts(to_delete={}, why="the new recovery set is incomplete")
         urls = (url for url in step.params.destinations if not parse_destination(url).file)
-        return self.Facts(going={url: self._expired(reader, step, url, record) for url in urls})
+        return self.Facts(to_delete={url: self._expired(reader, step, url, record) for url in urls})
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.going is None:
+        if facts.to_delete is None:
             return Needed(f"apply the retention policy {step.params.keep}")
-        names = [name for expired in facts.going.values() for name in expired]
+        names = [name for expired in facts.to_delete.values() for name in expired]
         if not names:
             return Done(facts.why or "nothing to delete")
         return Needed(f"{len(names)} to delete: {', '.join(names[:3])}", again=True)  # more may have expired
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Delete the files of each snapshot, the record last, so that a partly deleted snapshot is deleted later."""
-        for url, expired in (facts.going or {}).items():
+        for url, expired in (facts.to_delete or {}).items():
             store = writer.store(url, step.node, open_store)
             for stored in catalogue.read(store).snapshots:
                 if stored.record.name in expired:
@@ -329,13 +347,15 @@ class ApplyRetention(Converge):
 
     def _expired(self, reader: ClusterReader, step: Step[Params], url: str, new: Record) -> dict[str, str]:
         stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
-        ours = [s for s in stored if (s.record.cluster, s.record.ca_sha256) == (new.cluster, new.ca_sha256)]
+        of_this_cluster = [
+            copy for copy in stored if (copy.record.cluster, copy.record.ca_sha256) == (new.cluster, new.ca_sha256)
+        ]
         results = retention.evaluate(
-            [s.record for s in ours],
+            [copy.record for copy in of_this_cluster],
             retention.parse(step.params.keep),
             self.clock.wall(),
             unfinished=step.params.unfinished,
-            good={s.record.name for s in ours if not s.wrong},
+            good={copy.record.name for copy in of_this_cluster if copy.is_complete},
         )
         return {result.record.name: result.rules[0] for result in results if not result.keep}
 
@@ -350,11 +370,11 @@ def staged_files(directory: Path, plan: str) -> list[Path]:
 
 class _StagedFilesStep(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
-        left: list[str]  # the names of the staged files
+        files: list[str] = msgspec.field(name="left")  # the names of the staged files
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         run.guard()
-        for name in facts.left:
+        for name in facts.files:
             (writer.local_path(STAGING) / name).unlink(missing_ok=True)
 
 
@@ -369,10 +389,10 @@ class SupersedeBackups(_StagedFilesStep):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> _StagedFilesStep.Facts:
         files = (path for plan in step.params.plans for path in staged_files(reader.local_path(STAGING), plan))
-        return self.Facts(left=sorted(path.name for path in files))
+        return self.Facts(files=sorted(path.name for path in files))
 
     def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], history: History) -> Decision:
-        if facts.left:
+        if facts.files:
             return Needed(f"temporary files from failed runs: {', '.join(step.params.plans)}")
         return Done("no temporary files from failed runs")
 
@@ -387,8 +407,10 @@ class UnstageFiles(_StagedFilesStep):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> _StagedFilesStep.Facts:
         """List the files. Only `undo` deletes the saved problems, because `CheckComplete` reads them."""
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
-        return self.Facts(left=sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM))
+        return self.Facts(
+            files=sorted(path.name for path in staged if step.params.of_run or path.suffix != _PROBLEM_SUFFIX)
+        )
 
     def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], history: History) -> Decision:
         """Done when there are none. Before the first step, files are still to come."""
-        return Needed("the staged snapshot") if facts.left or not history.has_started else Done("no temporary files")
+        return Needed("the staged snapshot") if facts.files or not history.has_started else Done("no temporary files")

@@ -7,11 +7,12 @@
 ask_members() {
   member_list=$(etcdctl member list 2> /dev/null)
   heading members; printf %s "$member_list" | body
-  everyone=--cluster
-  [ "$(printf %s "$member_list" | grep -o '"ID"' | wc -l)" != 1 ] || everyone=
-  ask status etcdctl endpoint status $everyone
+  cluster_flag=--cluster
+  [ "$(printf %s "$member_list" | grep -o '"ID"' | wc -l)" != 1 ] || cluster_flag=
+  ask status etcdctl endpoint status $cluster_flag
   heading health
-  { client_log=$({ etcdctl endpoint health $everyone 2>&4 | body >&3; } 4>&1); } 3>&1
+  # Print etcdctl's standard output as the section, and capture its standard error in `client_log`.
+  { client_log=$({ etcdctl endpoint health $cluster_flag 2>&4 | body >&3; } 4>&1); } 3>&1
   heading tls; printf %s "$client_log" | grep -F 'x509: ' | body
   ask alarms etcdctl alarm list
 }

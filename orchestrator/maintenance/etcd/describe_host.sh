@@ -13,6 +13,8 @@
 . ./cluster/facts/component_units.sh
 set -u
 etcd_manifest=$pods/etcd.yaml server_manifest=$pods/kube-apiserver.yaml servers=$(server etcd-servers)
+
+# ---- Manifests, including moved ones and duplicates.
 is_absent() { [ ! -f "$pods/$1.yaml" ] && [ -z "$(services "$1")$(server_unit "$1")" ]; }
 stopped_by_hand=
 report_absent() { stopped_by_hand=yes; heading absent "$1"; moved_manifests "$1" | body; }
@@ -36,21 +38,24 @@ if [ -f "$etcd_manifest" ]; then heading manifest "$pods/etcd.yaml"; body < "$et
 for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
   manifest_values "$name" duplicate | while read -r file; do heading copy "$name" "$file"; done
 done
+
+# ---- The API server, the certificates and the addresses. A `loose` component is neither a static pod nor a service.
 unit() { heading unit "$1" "$2"; holds "$2" | body; }
 ask servers echo "$servers"
 ask prefix server etcd-prefix
-authority=$pki/ca.crt
+ca_file=$pki/ca.crt
 if [ -f "$server_manifest" ]; then
   heading manifest "$pods/kube-apiserver.yaml"; body < "$server_manifest"
 elif ! static kube-apiserver; then
   for name in kube-apiserver kube-controller-manager kube-scheduler; do
-    found=$(server_unit "$name")
-    if [ -n "$found" ]; then unit "$name" "$found"; elif [ -n "$(services "$name")" ]; then heading loose "$name"; fi
+    unit_name=$(server_unit "$name")
+    if [ -n "$unit_name" ]; then unit "$name" "$unit_name"
+    elif [ -n "$(services "$name")" ]; then heading loose "$name"; fi
   done
   for process in $(serving_process); do ask release "/proc/$process/exe" --version; done
-  [ -f "$authority" ] || authority=$(server client-ca-file)
+  [ -f "$ca_file" ] || ca_file=$(server client-ca-file)
 fi
-ask authority sha256sum "$authority"
+ask authority sha256sum "$ca_file"
 etcd_setting() { [ ! -f "$etcd_manifest" ] || value_in_manifest_of etcd "$1"; }
 cert=$(etcd_setting --cert-file)
 [ -n "$cert" ] || cert=$(flag cert-file)
@@ -58,15 +63,18 @@ ask certificate cat "${cert:-$pki/etcd/server.crt}"
 # Source: kubeadm's preflight requires `ip`.
 ask addresses ip -o address
 data=$(etcd_setting data-dir)
-compiled() { [ "$(dd if="$(command -v "$1")" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
+is_elf() { [ "$(dd if="$(command -v "$1")" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
+# Fetch etcd's metrics with bash's /dev/tcp, so that the host needs no curl.
 metrics() {
   for url in $(flag listen-metrics-urls | tr , ' '); do
     case $url in http://*) ;; *) continue ;; esac
-    where=${url#http://}; name=${where%:*}; name=${name#[}  # bash takes an IPv6 address without its brackets
+    address=${url#http://}; name=${address%:*}; name=${name#[}  # bash takes an IPv6 address without its brackets
     bash -c 'exec 3<> "/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && timeout 5 cat <&3' \
-      "${name%]}" "${where##*:}" && return
+      "${name%]}" "${address##*:}" && return
   done
 }
+
+# ---- etcd as a systemd service. `EtcdService` in hosts.py explains these sections.
 if [ -n "$service" ]; then
   unit etcd "$service"
   for name in cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file; do
@@ -75,7 +83,7 @@ if [ -n "$service" ]; then
   heading needs
   { echo "$settings"; property "$service" EnvironmentFiles | sed 's/ (ignore_errors=.*//'; } | body
   if [ -z "$settings" ] && joins_by_flags; then
-    case $(program_of "$service") in etcd | */etcd) compiled "$(program_of "$service")" ;; *) false ;; esac || heading wrapped
+    case $(program_of "$service") in etcd | */etcd) is_elf "$(program_of "$service")" ;; *) false ;; esac || heading wrapped
   fi
   # Source: etcd's default is NAME.etcd in its working directory.
   data=$(flag data-dir); [ -n "$data" ] || data=$(flag name | grep . || echo default).etcd
@@ -84,6 +92,8 @@ if [ -n "$service" ]; then
   if printf '%s\n' "$arguments" | grep -q -x -E -e '--?force-new-cluster(=true)?' ||
     [ "$(flag force-new-cluster)" = true ]; then heading forced; fi
 fi
+
+# ---- etcd's flags, tools, version and health.
 if [ -n "$pid$service" ]; then
   if [ -n "$pid" ]; then heading process "$pid"; else heading configured; fi
   for name in name data-dir wal-dir cert-file key-file trusted-ca-file client-cert-auth listen-client-urls \
@@ -92,12 +102,12 @@ if [ -n "$pid$service" ]; then
     echo "$name=$(flag "$name")"
   done | body
   for name in etcdctl etcdutl; do
-    program=$(tool "$name"); if [ -n "$program" ]; then heading tool "$name" "$program"; fi
+    binary=$(tool "$name"); if [ -n "$binary" ]; then heading tool "$name" "$binary"; fi
   done
   [ -z "$home" ] || heading home "$home"
 fi
 # A file with that name may be a script that starts a container.
-if [ -z "$pid" ] && [ -n "$service" ] && compiled "$home/etcd"; then ask version "$home/etcd" --version; fi
+if [ -z "$pid" ] && [ -n "$service" ] && is_elf "$home/etcd"; then ask version "$home/etcd" --version; fi
 if [ -n "$pid" ]; then
   ask cgroup cat "/proc/$pid/cgroup"
   if [ -n "$service" ]; then ask version "/proc/$pid/exe" --version
@@ -109,6 +119,8 @@ if [ -n "$pid" ]; then
   heading metrics
   metrics 2> /dev/null | grep -E '^etcd_disk_(wal_fsync|backend_(commit|defrag))_duration_seconds_(sum|count)' | body
 fi
+
+# ---- The data directory.
 if [ -n "$data" ] && [ -d "$data" ]; then
   # A restore renames the directory, not a link to it.
   data=$(readlink -m -- "$data")

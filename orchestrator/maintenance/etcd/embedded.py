@@ -20,7 +20,7 @@ from orchestrator.shell import script
 EMBEDDED = define("etcd-embedded", script(__file__, "embedded.sh"), 60.0)
 
 #: Source: k3s, `pkg/etcd/etcd.go`, `setName`: a member's name is its node's name plus eight digits of a UUID.
-_SUFFIX = re.compile(r"-[0-9a-f]{8}$")
+_UUID_SUFFIX = re.compile(r"-[0-9a-f]{8}$")
 _VERSION = re.compile(r'server_version="([^"]+)"')
 
 
@@ -39,6 +39,16 @@ class _OwnHealth(msgspec.Struct):
     health: str
     reason: str = ""
 
+    @property
+    def is_healthy(self) -> bool:
+        return self.health == "true"
+
+    @property
+    def problem(self) -> str:
+        if self.is_healthy:
+            return ""
+        return self.reason or "no reason given"
+
 
 def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
     """Read all members, named after their nodes. A member on an unreachable host counts as not responding."""
@@ -51,7 +61,7 @@ def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
             raise Refused(text, remedy=f"install curl on {outcome.item}")
         if outcome.value:
             hosts[outcome.item] = outcome.value
-    return _facts(hosts)
+    return _combine_reports(hosts)
 
 
 def why_not_stop(etcd: EtcdFacts, node: str) -> str:
@@ -61,35 +71,47 @@ def why_not_stop(etcd: EtcdFacts, node: str) -> str:
     return has_quorum_without(etcd, [member.id for member in etcd.members if member.name == node])
 
 
-def _facts(hosts: Mapping[str, Sections]) -> EtcdFacts:
-    health = {node: why for node, parts in hosts.items() if (why := _health(parts)) is not None}
-    # A partitioned member may have an outdated list.
-    lists = (_peers(hosts[node]) for node in sorted(health, key=lambda node: bool(health[node])))
-    peers = next(filter(None, lists), ())
-    nodes = {parts.text("name"): node for node, parts in hosts.items()}
-    members = [Member(p.id, nodes.get(p.name) or _SUFFIX.sub("", p.name), p.urls, (p.name,), p.learner) for p in peers]
-    answered = {peer.id: nodes[peer.name] for peer in peers if nodes.get(peer.name) in health}
-    metrics = {number: hosts[node].text("metrics") for number, node in answered.items()}
-    leader = next((number for number, text in metrics.items() if "etcd_server_is_leader 1" in text), 0)
-    names = {peer.id: peer.name for peer in peers}
+def _combine_reports(reports: Mapping[str, Sections]) -> EtcdFacts:
+    """Combine the output of embedded.sh from each node. A member's name in etcd also serves as its endpoint."""
+    responses = {}
+    for node, report in reports.items():
+        if response := _health(report):
+            responses[node] = response
+    # Prefer the list of a healthy member, because a partitioned one may have an outdated list.
+    healthy_first = sorted(responses, key=lambda node: not responses[node].is_healthy)
+    member_lists = (_peers(reports[node]) for node in healthy_first)
+    peers = next(filter(None, member_lists), ())
+    node_by_member = {report.text("name"): node for node, report in reports.items()}
+
+    members = []
+    statuses = []
+    problems = {}
+    leader_id = 0
+    for peer in peers:
+        node = node_by_member.get(peer.name, "")
+        name = node or _UUID_SUFFIX.sub("", peer.name)
+        members.append(Member(peer.id, name, peer_urls=peer.urls, client_urls=(peer.name,), learner=peer.learner))
+        if node not in responses:
+            continue
+        metrics = reports[node].text("metrics")
+        if not leader_id and "etcd_server_is_leader 1" in metrics:
+            leader_id = peer.id
+        statuses.append(MemberStatus(endpoint=peer.name, id=peer.id, version="".join(_VERSION.findall(metrics))))
+        problems[peer.name] = responses[node].problem
     return EtcdFacts(
         members=tuple(sorted(members, key=lambda member: (member.name, member.id))),
-        statuses=tuple(
-            MemberStatus(names[number], number, "".join(_VERSION.findall(text)), leader=leader)
-            for number, text in metrics.items()
-        ),
-        health={names[number]: health[node] for number, node in answered.items()},
-        stacked=bool(hosts),
+        statuses=tuple(msgspec.structs.replace(status, leader=leader_id) for status in statuses),
+        health=problems,
+        stacked=bool(reports),
     )
 
 
-def _health(parts: Sections) -> str | None:
-    """Return why the member is not healthy; "" if it is, None if it does not respond."""
+def _health(parts: Sections) -> _OwnHealth | None:
+    """Parse the member's health; None if it does not respond."""
     try:
-        own = decoder(_OwnHealth).decode(parts.text("health"))
+        return decoder(_OwnHealth).decode(parts.text("health"))
     except msgspec.MsgspecError:
         return None
-    return "" if own.health == "true" else own.reason or "no reason given"
 
 
 def _peers(parts: Sections) -> tuple[_Peer, ...]:

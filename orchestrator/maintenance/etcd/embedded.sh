@@ -1,3 +1,4 @@
+# Report the name, member list, health and role of this host's k3s or RKE2 etcd member.
 # Source: k3s, `pkg/etcd/etcd.go`, `cluster`: k3s and RKE2 write the member's settings to this file. Neither installs
 # etcdctl. etcd, `etcdhttp`: the peer port lists all members, and the metrics port serves `/health`, which does a
 # quorum read.

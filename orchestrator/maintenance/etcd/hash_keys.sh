@@ -1,4 +1,4 @@
-# $1 a revision, 0 for the latest
+# Print the hash of this host's etcd keys. $1 a revision, 0 for the latest.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/etcdctl.sh

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from orchestrator import suggest
@@ -23,16 +23,18 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberHash,
 from orchestrator.text import names
 
 _VERSION = re.compile(r"etcd Version: (\S+)")
+#: A Prometheus sample, `NAME{LABELS} VALUE`. The groups are the name and the value.
 _METRIC = re.compile(r"^(\w+)(?:\{[^}]*\})? ([0-9.e+-]+)$", re.MULTILINE)
-_ADDRESS = re.compile(r"://(\[[^]]+\]|[^:/,]+)")
+_URL_HOST = re.compile(r"://(\[[^]]+\]|[^:/,]+)")
 #: Addresses that are valid on every host.
 _ANYWHERE = frozenset({"0.0.0.0", "::", "localhost"})  # noqa: S104  nothing listens there
 #: A line of `ip -o address`.
-_OWN = re.compile(r"\sinet6? ([0-9a-f.:]+)")
+_INTERFACE_ADDRESS = re.compile(r"\sinet6? ([0-9a-f.:]+)")
 #: The hint for a control plane node whose address no longer matches its manifests.
 OLD_ADDRESS = "give the machine its old address back: the data is intact, and a restore would not help"
 _ISSUE_AGAIN = "issue new certificates with etcd's CA, then restart the members one at a time"
-_LOCAL = re.compile(r"//(127\.|localhost|\[::1\])")
+_SECONDS_PER_UNIT = {"µs": 1e-6, "ms": 1e-3, "s": 1.0}
+_LOOPBACK_URL = re.compile(r"//(127\.|localhost|\[::1\])")
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +122,7 @@ class EtcdHost:
     def certificate_mismatch(self) -> str:
         """Why others cannot connect: the certificate lacks an IP address that etcd advertises. "" if they can."""
         urls = [url for url in self.flags.get("advertise-client-urls", "").split(",") if url.startswith("https:")]
-        advertised = _ip_addresses(address.strip("[]") for url in urls for address in _ADDRESS.findall(url))
+        advertised = _ip_addresses(address.strip("[]") for url in urls for address in _URL_HOST.findall(url))
         valid = _ip_addresses(self.certificate_names)
         missing = [address for address in advertised if address not in valid]
         if not self.certificate_names or not missing:
@@ -137,12 +139,12 @@ class EtcdHost:
         """Why etcd cannot listen: its manifest has an address that the host no longer has. "" if it can."""
         # Source: etcd 3.6, `embed/config.go`: URLs to listen on have an IP address, or `localhost`.
         urls = ",".join(self.flags.get(name, "") for name in ("listen-client-urls", "listen-peer-urls"))
-        wanted = {address.strip("[]") for address in _ADDRESS.findall(urls)} - _ANYWHERE
-        lost = sorted(wanted - set(self.addresses))
-        if not self.addresses or not lost:
+        configured = {address.strip("[]") for address in _URL_HOST.findall(urls)} - _ANYWHERE
+        missing = sorted(configured - set(self.addresses))
+        if not self.addresses or not missing:
             return ""
-        own = [address for address in self.addresses if not address.startswith(("127.", "::1", "fe80:"))]
-        return f"etcd is configured to listen on {', '.join(lost)}, but {self.node} has only {names(own, 3)}"
+        routable = [address for address in self.addresses if not address.startswith(("127.", "::1", "fe80:"))]
+        return f"etcd is configured to listen on {', '.join(missing)}, but {self.node} has only {names(routable, 3)}"
 
     @property
     def runs(self) -> bool:
@@ -178,7 +180,9 @@ class EtcdHost:
     @property
     def data(self) -> str:
         """The data directory on the host; "" if it is unknown, or if a static pod's directory does not exist."""
-        return self.service.data if self.service else self.place.path if self.place else ""
+        if self.service:
+            return self.service.data
+        return self.place.path if self.place else ""
 
     @property
     def stacked(self) -> bool:
@@ -195,24 +199,26 @@ class EtcdHost:
         """The units in the form that steps accept."""
         return tuple(f"{name}={unit}" for name, unit in self.units.items())
 
-    def install(self, program: str) -> str:
+    def install(self, binary: str) -> str:
         """Return the hint for a missing etcdctl or etcdutl."""
         # Source: etcd's release archives contain etcd, etcdctl, and since 3.5 etcdutl.
         home = self.service.home if self.service else "/usr/local/bin"
-        return f"copy {program} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {home} on {self.node}"
+        return f"copy {binary} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {home} on {self.node}"
 
-    def foreign(self, ours: Collection[str]) -> bool:
-        """Whether the host belongs to a different cluster: its CA is not in `ours`. False if `ours` is empty."""
-        return bool(ours) and self.ca_sha256 not in ("", *ours)
+    def foreign(self, known_cas: Collection[str]) -> bool:
+        """Whether the host belongs to a different cluster, judging by its CA. False if either side's is unknown."""
+        return bool(known_cas) and self.ca_sha256 not in ("", *known_cas)
 
     @property
     def external(self) -> bool:
         """Whether the API server uses an etcd on other machines."""
-        return bool(self.servers) and not _LOCAL.search(self.servers) and not self.how
+        return bool(self.servers) and not _LOOPBACK_URL.search(self.servers) and not self.how
 
 
 @dataclass(frozen=True, slots=True)
 class Etcd:
+    """A cluster's etcd: its members, and the hosts that they run on."""
+
     cluster: str  # the cluster's name in kubeadm's configuration; "" if unknown
     at: float  # when it was read, in seconds since the epoch
     hosts: Mapping[str, EtcdHost]  # node -> host, for control plane nodes and other nodes with a member
@@ -230,78 +236,95 @@ class Etcd:
 
     @property
     def troubles(self) -> tuple[str, ...]:
-        facts = self.facts
-        hosts = tuple(f"{host.moved}: {OLD_ADDRESS}" for host in self.hosts.values() if host.moved)
-        expired = [
-            n for n, host in self.hosts.items() if host.certificate_expires and host.certificate_expires <= self.at
-        ]
-        if expired:
-            hosts += (f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}",)
+        """All problems of hosts and members, as messages."""
+        return (*self._host_problems(), *self._member_problems())
+
+    def _host_problems(self) -> Iterator[str]:
+        expired = []
         for name, host in self.hosts.items():
-            if host.certificate_mismatch and len(facts.members or self.hosts) > 1:
-                hosts += (f"{host.certificate_mismatch}: {host.renewal}",)
+            if host.moved:
+                yield f"{host.moved}: {OLD_ADDRESS}"
+            if host.certificate_expires and host.certificate_expires <= self.at:
+                expired.append(name)
+        if expired:
+            yield f"etcd's certificates on {', '.join(expired)} have expired: {self.hosts[expired[0]].renewal}"
+        has_several_members = len(self.facts.members or self.hosts) > 1
+        for name, host in self.hosts.items():
+            if host.certificate_mismatch and has_several_members:
+                yield f"{host.certificate_mismatch}: {host.renewal}"
             if host.service and host.runs and "etcdctl" not in host.tools:
-                hosts += (f"{name} has no etcdctl to query its member: {host.install('etcdctl')}",)
+                yield f"{name} has no etcdctl to query its member: {host.install('etcdctl')}"
             if host.holds:
                 status = suggest.orchestrator("status")
-                hosts += (f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`",)
-        if facts.members:
-            return (*hosts, *members.find_problems(facts))
+                yield f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`"
+
+    def _member_problems(self) -> Iterator[str]:
+        if self.facts.members:
+            yield from members.find_problems(self.facts)
+            return
         # Without a quorum no member lists the others, but each reports its own health.
-        unhealthy = [f"{n}: etcd is running, but: {host.health or 'it lists no members'}" for n, host in self.running]
-        without = () if self.external else (n for n, host in self.hosts.items() if not host.how and not host.external)
-        return (*hosts, *unhealthy, *(f"{name}: no etcd process or manifest found" for name in without))
+        for name, host in self.running:
+            yield f"{name}: etcd is running, but: {host.health or 'it lists no members'}"
+        for name, host in self.hosts.items():
+            if not self.external and not host.how and not host.external:
+                yield f"{name}: no etcd process or manifest found"
 
     @property
     def running(self) -> tuple[tuple[str, EtcdHost], ...]:
         return tuple((name, host) for name, host in self.hosts.items() if host.runs)
 
 
-def parse_host(node: str, answer: str) -> EtcdHost:
+def parse_host(node: str, output: str) -> EtcdHost:
     """Parse the output of `ETCD_HOST`."""
-    parts = sections(answer)
+    parts = sections(output)
     text = parts.text
     manifests = parse_manifests(parts.get("manifest", ()))
     server = manifests.get("kube-apiserver")
     manifest = manifests.get("etcd")
     units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
-    given = text("process") or text("configured")
-    flags = dict(line.split("=", 1) for line in given.splitlines() if "=" in line)
+    flag_lines = text("process") or text("configured")
+    flags = dict(line.split("=", 1) for line in flag_lines.splitlines() if "=" in line)
     tools = {section.words[0]: section.words[1] for section in parts.get("tool", ())}
     host = EtcdHost(
         node=node,
         how="stopped" if manifest or "etcd" in units else "",
-        version=(_VERSION.search(text("version")) or ["", ""])[1],
+        version=parse_etcd_version(text("version")),
         flags=dict(manifest.flags) if manifest else flags,
         tools=tools,
         prefix=text("prefix"),
         units=units,
         holds=tuple(file for section in parts.get("unit", ()) for file in section.text.split()),
         loose=tuple(section.words[0] for section in parts.get("loose", ())),
-        service=_service(units["etcd"], parts) if "etcd" in units else None,
+        service=_parse_service(units["etcd"], parts) if "etcd" in units else None,
         manifest=manifest,
         servers=text("servers"),
         kubernetes=server.version if server else parse(text("release").rpartition(" ")[2]),
-        ca_sha256=(text("authority").split() or [""])[0],
-        place=_place(parts["data"][0], text("entries")) if "data" in parts else None,
+        ca_sha256=text("authority").partition(" ")[0],
+        place=_parse_data_directory(parts["data"][0], text("entries")) if "data" in parts else None,
         health="not running",
         copies=tuple((section.words[0], section.words[1]) for section in parts.get("copy", ())),
         absent={section.words[0]: _moved_manifests(section) for section in parts.get("absent", ())},
         certificate_expires=of_certificate(text("certificate").encode()),
         certificate_names=_certificate_names(text("certificate")),
         trial=running_trial(manifests.values()),
-        addresses=tuple(_OWN.findall(text("addresses"))),
+        addresses=tuple(_INTERFACE_ADDRESS.findall(text("addresses"))),
     )
     if "process" not in parts:
         return host
-    health, took_s = _health(text("health"))
+    return _with_process_facts(host, parts, flags)
+
+
+def _with_process_facts(host: EtcdHost, parts: Sections, flags: Mapping[str, str]) -> EtcdHost:
+    """Add what only a running member reports: its actual flags, status, health and metrics."""
+    text = parts.text
+    health, took_s = _parse_health(text("health"))
     metrics = {name: float(value) for name, value in _METRIC.findall(text("metrics"))}
     statuses = members.parse_status(text("status")) if text("status") else ()
     statuses = members.with_quota(statuses, members.quota_of(flags.get("quota-backend-bytes", "")))
     stamp = text("defragmented")
     return replace(
         host,
-        how=_how(text("cgroup"), manifest),
+        how=_start_method(text("cgroup"), host.manifest),
         flags=flags,
         status=statuses[0] if statuses else None,
         health=health,
@@ -311,6 +334,12 @@ def parse_host(node: str, answer: str) -> EtcdHost:
         defragmented_at=float(stamp) if stamp.isdigit() else None,
         defragmented=int(metrics.get("etcd_disk_backend_defrag_duration_seconds_count", 0)),
     )
+
+
+def parse_etcd_version(output: str) -> str:
+    """Return the version in the output of `etcd --version`; "" if there is none."""
+    match = _VERSION.search(output)
+    return match[1] if match else ""
 
 
 def _certificate_names(pem: str) -> tuple[str, ...]:
@@ -374,7 +403,8 @@ def refuse_foreign_data(host: EtcdHost) -> None:
 
 def refuse_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start with new data."""
-    node, service = host.node, host.service
+    node = host.node
+    service = host.service
     if host.holds:  # only with ORCHESTRATOR_IGNORE_STATES: otherwise the unfinished state was refused before
         raise Refused(
             f"{node}: systemd drop-ins from another run would prevent its services from starting",
@@ -392,8 +422,8 @@ def refuse_services(host: EtcdHost) -> None:
             f"missing on {node}: {', '.join(service.lacks)}",
             remedy=f"{service.unit} needs them: copy them from a backup, or issue them again with etcd's CA",
         )
-    named = (value for name, value in host.flags.items() if name.endswith("-file"))
-    for path in (*service.files, f"{service.home}/etcd", *named):
+    flag_files = (value for name, value in host.flags.items() if name.endswith("-file"))
+    for path in (*service.files, f"{service.home}/etcd", *flag_files):
         if path.startswith(f"{service.data.rstrip('/')}/"):
             raise Refused(
                 f"{node}: {path} is in etcd's data directory, which will be moved aside",
@@ -401,7 +431,7 @@ def refuse_services(host: EtcdHost) -> None:
             )
 
 
-def _service(unit: str, parts: Sections) -> EtcdService:
+def _parse_service(unit: str, parts: Sections) -> EtcdService:
     return EtcdService(
         unit,
         data=" ".join(parts["directory"][0].words),
@@ -413,13 +443,13 @@ def _service(unit: str, parts: Sections) -> EtcdService:
     )
 
 
-def parse_hash(answer: str) -> MemberHash | None:
-    text = "".join(section.text for section in sections(answer).get("hash", ()))
+def parse_hash(output: str) -> MemberHash | None:
+    text = "".join(section.text for section in sections(output).get("hash", ()))
     hashes = members.parse_hashes(text) if text.strip() else ()
     return hashes[0] if hashes else None
 
 
-def _how(cgroup: str, manifest: Manifest | None) -> str:
+def _start_method(cgroup: str, manifest: Manifest | None) -> str:
     """Return how the process was started. Source: cgroups(7): the path of a control group names the unit or the pod."""
     if "kubepods" in cgroup or "kubelet" in cgroup:
         return "static pod"
@@ -428,12 +458,14 @@ def _how(cgroup: str, manifest: Manifest | None) -> str:
     return "static pod" if manifest else "process"
 
 
-def _health(text: str) -> tuple[str, float | None]:
+def _parse_health(text: str) -> tuple[str, float | None]:
+    """Return the member's problem ("" if it is healthy), and how many seconds the health check took."""
     if not text:
         return "not responding", None
-    health = next(iter(members.parse_health(text).values()), "not responding")
+    problem = next(iter(members.parse_health(text).values()), "not responding")
     match = re.search(r'"took":"([0-9.]+)(µs|ms|s)"', text)
-    return health, float(match[1]) * {"µs": 1e-6, "ms": 1e-3, "s": 1.0}[match[2]] if match else None
+    took_s = float(match[1]) * _SECONDS_PER_UNIT[match[2]] if match else None
+    return problem, took_s
 
 
 def _mean(metrics: Mapping[str, float], name: str) -> float | None:
@@ -441,7 +473,7 @@ def _mean(metrics: Mapping[str, float], name: str) -> float | None:
     return metrics.get(f"{name}_sum", 0.0) / count if count else None
 
 
-def _place(section: Section, entries: str) -> Place | None:
+def _parse_data_directory(section: Section, entries: str) -> Place | None:
     """Parse the lines `uid gid mode`, `yes` for a mount point, a line of df, and the disk usage."""
     lines = section.text.splitlines()
     if len(lines) < 4:

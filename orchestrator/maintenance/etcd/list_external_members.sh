@@ -1,3 +1,4 @@
+# Report all members of the external etcd that this host's API server uses; nothing if there is no such etcd.
 # Runs after: maintenance/etcd/with_member.sh
 . ./maintenance/etcd/etcdctl.sh
 . ./maintenance/etcd/ask_members.sh

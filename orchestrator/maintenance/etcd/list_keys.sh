@@ -1,3 +1,4 @@
+# Print the keys and revisions of this host's etcd member, without values. `patience` is etcdctl's timeout.
 # Runs after: maintenance/etcd/with_member.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/etcdctl.sh

@@ -1,3 +1,4 @@
+# Report all members, as this host's member sees them. The section `stacked` means that etcd should run on this host.
 # Source: seen on kubeadm's etcd 3.6 and 3.7, whose images have no shell. etcdctl exits with 1 if only some members
 # respond. The quota comes from the flags, because etcd 3.5 does not report it.
 # Runs after: maintenance/etcd/with_member.sh

@@ -9,24 +9,30 @@
 pid=${ORCHESTRATOR_MEMBER_PID:-} root=${ORCHESTRATOR_MEMBER_ROOT:-} settings=${ORCHESTRATOR_MEMBER_SETTINGS:-}
 service=${ORCHESTRATOR_MEMBER_SERVICE:-} home=${ORCHESTRATOR_MEMBER_HOME:-}
 arguments=${ORCHESTRATOR_MEMBER_ARGUMENTS:-} variables=${ORCHESTRATOR_MEMBER_VARIABLES:-}
-server_words=${ORCHESTRATOR_SERVER_WORDS:-}
+server_args=${ORCHESTRATOR_SERVER_WORDS:-}
+
+# `value_of NAME` reads arguments, one per line, and prints the last value of `--NAME=VALUE` or `--NAME VALUE`.
 value_of() { sed -n -e "s/^--*$1=//p" -e "/^--*$1\$/{n;p;}" | tail -n 1; }
-given() {
+# `startup_flag NAME` prints a flag from etcd's command line, or else from its ETCD_… variable. awk reads the
+# variables, a line with `@`, and then the arguments.
+startup_flag() {
   printf '%s\n' "$variables" @ "$arguments" | awk -v name="$1" '
     BEGIN { variable = "ETCD_" toupper(name) "="; gsub(/-/, "_", variable) }
-    !words { words = $0 == "@"; if (index($0, variable) == 1) set = substr($0, length(variable) + 1); next }
+    !in_arguments { in_arguments = $0 == "@"; if (index($0, variable) == 1) set = substr($0, length(variable) + 1); next }
     follows { value = $0; follows = 0; next }
     sub("^--?" name "=", "") { value = $0; next }
     { follows = $0 ~ "^--?" name "$" }
     END { print (value == "" ? set : value) }'
 }
 flag() {
-  if [ -z "$settings" ]; then given "$1"; return; fi
+  if [ -z "$settings" ]; then startup_flag "$1"; return; fi
   # A service's process may have restarted since its file was read.
   if [ -n "$(etcd_config_flags "$pid")" ]; then etcd_config_value "$pid" "$1"; else etcd_config_value "$service" "$1"; fi
 }
+# `static COMPONENT` succeeds if it is a static pod, even if a run has moved its manifest aside.
 static() { [ -n "$(ls "/etc/kubernetes/manifests/$1.yaml" /etc/kubernetes/orchestrator-*/"$1.yaml" 2> /dev/null)" ]; }
-server() { printf '%s\n' "$server_words" | value_of "$1"; }
+server() { printf '%s\n' "$server_args" | value_of "$1"; }
+# Rewrite the various local addresses in URLs to 127.0.0.1, so that they can be compared.
 loopback() { sed -E 's#//(localhost|0\.0\.0\.0|\[::1?\])#//127.0.0.1#'; }
 joins_by_flags() { printf '%s\n' "$arguments" | grep -q -E -e '^--?initial-cluster(-state)?(=|$)'; }
 tool() {

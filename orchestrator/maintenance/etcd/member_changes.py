@@ -1,4 +1,4 @@
-"""Steps that change etcd's member list share these parts."""
+"""Facts, parameters and helpers for the steps that add, promote or remove an etcd member."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from orchestrator.shell import invocation, script
 
 #: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.
 ETCDCTL = script(__file__, "run_etcdctl.sh")
-#: etcd's answers to a change of members that it accepts later: the others have to be connected for five seconds first.
+#: Temporary errors of a membership change. For example, the other members must have been connected for five seconds.
 _RETRY_LATER = ("unhealthy cluster", "not enough started members", "in sync with leader", "too many requests")
 
 
@@ -41,17 +41,17 @@ def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
     """Ask the other members, one after another."""
     params = step.params
     speaker, etcd = ask_members(reader, params.others)
-    own = members_of_node(etcd.members, params.member, params.peers)
-    new = next((member for member in own if f"{member.id:x}" not in params.old), None)
+    node_members = members_of_node(etcd.members, params.member, params.peers)
+    new = next((member for member in node_members if f"{member.id:x}" not in params.old), None)
     status = etcd.answered.get(new.id) if new else None
-    front = max((each.raft_index for each in etcd.statuses), default=0)
+    max_raft_index = max((each.raft_index for each in etcd.statuses), default=0)
     return MemberListFacts(
         speaker=speaker,
         old=[f"{member.id:x}" for member in etcd.members if f"{member.id:x}" in params.old],
         new=f"{new.id:x}" if new else "",
         votes=bool(new and not new.learner),
-        behind=front - status.raft_applied if status else None,
-        lacking=list(unhealthy_members(etcd, [f"{member.id:x}" for member in own])),
+        behind=max_raft_index - status.raft_applied if status else None,
+        lacking=list(unhealthy_members(etcd, [f"{member.id:x}" for member in node_members])),
         cluster=initial_cluster(etcd.members, params.member, params.peers),
     )
 
@@ -86,19 +86,19 @@ def without_quorum(facts: MemberListFacts) -> Blocked | None:
 
 
 def change_members(
-    writer: ClusterWriter, step: Step[Any], facts: MemberListFacts, run: StepContext, *words: str
+    writer: ClusterWriter, step: Step[Any], facts: MemberListFacts, run: StepContext, *args: str
 ) -> None:
     """Run `etcdctl member` on another member's host. A change that etcd accepts only later is tried again."""
     run.guard()
     host = writer.host(facts.speaker)
-    done = host.run(invocation(ETCDCTL, timeout="20s", arguments=["member", *words]), timeout_s=60.0)
-    error = done.stderr.decode(errors="replace")
-    if done.rc and any(text in error for text in _RETRY_LATER):
+    result = host.run(invocation(ETCDCTL, timeout="20s", arguments=["member", *args]), timeout_s=60.0)
+    error = result.stderr.decode(errors="replace")
+    if result.rc and any(text in error for text in _RETRY_LATER):
         run.emit("etcd.waiting", why=error.strip()[-256:])
     else:
         check_result(
             host,
-            done,
+            result,
             remedy=f"check `{suggest.orchestrator('etcd status')}` and etcd's log on {host.name}, then resume",
         )
     drop_cached_facts(writer, step.node, *step.params.others)

@@ -31,13 +31,14 @@ RAFT_LAG = 1000
 QUOTA_BYTES = 2 * 2**30
 #: The alarms: the quota is reached; a member's data differs from the others'. Every member reports every alarm
 #: in its health and errors, and still serves reads and snapshots.
-NOSPACE, CORRUPT = "NOSPACE", "CORRUPT"
+NOSPACE = "NOSPACE"
+CORRUPT = "CORRUPT"
 #: The health of an etcd that responds at a member's address with another cluster ID: a stray. Source: seen on etcd 3.5
 #: and 3.6: a member that lost its data starts a new cluster, unless it has `--initial-cluster-state=existing`. It is
 #: healthy as far as etcdctl is concerned, and may even have the ID of the lost member.
 STRAY = "it serves a different etcd cluster"
 #: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
-_NONE = "null"
+_NO_ENDPOINTS = "null"
 #: Why Go rejects a certificate, in a line of etcdctl's log.
 _X509 = re.compile(r'x509: [^"\\]+')
 
@@ -80,6 +81,10 @@ class MemberStatus(msgspec.Struct, frozen=True):
     errors: tuple[str, ...] = ()
     revision: int = 0  # the revision of the member's keys
     cluster: int = msgspec.field(default=0, name="cluster_id")
+
+    @property
+    def is_leader(self) -> bool:
+        return self.leader == self.id
 
     @property
     def limit_bytes(self) -> int:
@@ -174,7 +179,7 @@ def parse_status(stdout: str) -> tuple[MemberStatus, ...]:
 def parse_health(stdout: str) -> Mapping[str, str]:
     """Parse `etcdctl endpoint health`. Return endpoint -> "" if it is healthy, else the reason."""
     endpoints = _decode(list[_Health], stdout, "etcdctl endpoint health")
-    return {e.endpoint: "" if e.health else e.error or "no reason given" for e in endpoints}
+    return {e.endpoint: "" if e.health else (e.error or "no reason given") for e in endpoints}
 
 
 def parse_hashes(stdout: str) -> tuple[MemberHash, ...]:
@@ -189,8 +194,9 @@ def parse_alarms(stdout: str) -> tuple[str, ...]:
     return tuple(f"{names.get(a.alarm, a.alarm)} on member {a.member:x}" for a in alarms)
 
 
-def parse_etcd(answer: str) -> EtcdFacts:
-    texts = {name: same[0].text for name, same in sections(answer).items()}
+def parse_etcd(output: str) -> EtcdFacts:
+    """Parse the output of list_members.sh or list_external_members.sh."""
+    texts = {name: same[0].text for name, same in sections(output).items()}
     stacked = "stacked" in texts
     if not texts.get("members"):
         return EtcdFacts(stacked=stacked)
@@ -239,7 +245,8 @@ def quorum(voters: int) -> int:
 
 def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
     """Return everything that must be fixed before a member may be changed."""
-    members, answered = facts.members, facts.answered
+    members = facts.members
+    answered = facts.answered
     problems = [f"member {m.label} has never started" for m in members if not m.started]
     problems += [f"member {m.label} does not respond" for m in _absent(facts) if m.started]
     problems += [f"{endpoint} is not healthy: {why}" for endpoint, why in sorted(facts.health.items()) if why]
@@ -251,8 +258,11 @@ def find_problems(facts: EtcdFacts) -> tuple[str, ...]:
 def absent_members(facts: EtcdFacts) -> dict[str, str]:
     """Return each member that never started or does not respond, with its problems."""
     ids = {m.id for m in facts.members}
-    absent = _absent(facts)
-    return {m.label: "; ".join(find_problems(replace(facts.without(ids - {m.id}), statuses=()))) for m in absent}
+    problems = {}
+    for member in _absent(facts):
+        only_this_member = replace(facts.without(ids - {member.id}), statuses=())
+        problems[member.label] = "; ".join(find_problems(only_this_member))
+    return problems
 
 
 def without_absent(facts: EtcdFacts) -> EtcdFacts:
@@ -277,12 +287,12 @@ def _disagreements(statuses: tuple[MemberStatus, ...]) -> list[str]:
     terms = {s.raft_term for s in statuses}
     if len(terms) > 1:
         problems.append(f"members are in different Raft terms: {', '.join(str(term) for term in sorted(terms))}")
-    front = max(s.raft_index for s in statuses)
-    return problems + [
-        f"{s.endpoint} is {front - s.raft_applied} entries behind"
-        for s in statuses
-        if front - s.raft_applied > RAFT_LAG
-    ]
+    max_raft_index = max(s.raft_index for s in statuses)
+    for status in statuses:
+        lag = max_raft_index - status.raft_applied
+        if lag > RAFT_LAG:
+            problems.append(f"{status.endpoint} is {lag} entries behind")
+    return problems
 
 
 def serves(why: str) -> bool:
@@ -314,20 +324,23 @@ def keys_differ(hashes: Iterable[MemberHash]) -> bool:
     """Whether members have different keys. Only hashes with the same compact revision are compared."""
     # Source: etcd, `corrupt.go`: a mismatch counts only "if h.CompactRevision == p.resp.CompactRevision".
     by_compaction: dict[int, set[int]] = {}
-    for known in hashes:
-        by_compaction.setdefault(known.compact_revision, set()).add(known.hash)
+    for member_hash in hashes:
+        by_compaction.setdefault(member_hash.compact_revision, set()).add(member_hash.hash)
     return any(len(different) > 1 for different in by_compaction.values())
 
 
 def may_stop_one(members: Iterable[Member], healthy: Iterable[int]) -> str:
     """Return why no healthy member may be stopped now; "" if one may. Dead members also count toward quorum."""
     voters = {m.id for m in members if not m.learner}
-    living, needed = len(voters & set(healthy)), quorum(len(voters))
-    if living - 1 >= needed:
+    healthy_count = len(voters & set(healthy))
+    needed = quorum(len(voters))
+    if healthy_count - 1 >= needed:
         return ""
     if len(voters) == 1:
         return "the only member: etcd and the API are down while it is stopped"
-    return f"{living} of {len(voters)} etcd members healthy; stopping one more would lose quorum (needs {needed})"
+    return (
+        f"{healthy_count} of {len(voters)} etcd members healthy; stopping one more would lose quorum (needs {needed})"
+    )
 
 
 def _decode(kind: type[T], stdout: str, command: str) -> T:
@@ -338,8 +351,8 @@ def _decode(kind: type[T], stdout: str, command: str) -> T:
 
 
 def _decode_endpoints(kind: type[T], stdout: str, part: str, command: str) -> tuple[T, ...]:
-    """Decode a list of endpoint responses. Each response is in `part`, with some fields in a header."""
-    if stdout.strip() == _NONE:
+    """Decode a list of `{"Endpoint": …, PART: {"header": {…}, …}}`, flattening each item into one `kind`."""
+    if stdout.strip() == _NO_ENDPOINTS:
         return ()
     try:
         rows = [{**row[part].get("header", {}), **row[part], **row} for row in _decode(list[Any], stdout, command)]

@@ -29,15 +29,15 @@ def unhealthy_members(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ..
     # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
     # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
     # enough, in which the new member counts as a voter that is down.
-    left = [m for m in facts.members if f"{m.id:x}" not in set(removed)]
+    remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed)]
     answered = facts.answered
-    problems = [problem for m in left if (problem := _problem(m, facts))]
-    voters = [m for m in left if not m.learner]
-    healthy = len(left) - len(problems)
-    lenient = all(_quorum_is_enough(s) for s in answered.values())
-    if lenient and len(voters) == len(left) and healthy >= quorum(len(voters) + 1):
+    problems = _problems(remaining, facts)
+    voters = [m for m in remaining if not m.learner]
+    healthy = len(remaining) - len(problems)
+    quorum_is_enough = all(_quorum_is_enough(s) for s in answered.values())
+    if quorum_is_enough and len(voters) == len(remaining) and healthy >= quorum(len(voters) + 1):
         problems = []
-    leaders = {answered[m.id].leader for m in left if m.id in answered}
+    leaders = {answered[m.id].leader for m in remaining if m.id in answered}
     if 0 in leaders or len(leaders) > 1:
         problems.append("the other members do not agree on a leader")
     if not voters:
@@ -52,32 +52,45 @@ def _quorum_is_enough(status: MemberStatus) -> bool:
     return version is not None and version.line >= (3, 5) and version.patch >= first_patch.get(version.line, 0)
 
 
-def has_quorum_without(facts: EtcdFacts, own: Iterable[int]) -> str:
+def has_quorum_without(facts: EtcdFacts, member_ids: Iterable[int]) -> str:
     """Return why a node's member must not restart, or "" if the other members keep quorum.
 
     Also return "" for fewer than three members, which can never keep quorum without one, and if the member does not
-    respond, because a restart then makes nothing worse. Without an `own` ID, assume that one of the others is it.
+    respond, because a restart then makes nothing worse. `member_ids` is empty if the node's member is unknown.
     """
     voters = [m for m in facts.members if not m.learner]
-    ids = set(own)
+    ids = set(member_ids)
     others = [m for m in voters if m.id not in ids]
-    problems = [problem for m in others if (problem := _problem(m, facts))]
-    left, needed = len(others) - len(problems) - (not ids), quorum(len(voters))
-    if len(voters) < 3 or left >= needed or (ids and not ids & set(facts.answered)):
+    problems = _problems(others, facts)
+    remaining = len(others) - len(problems)
+    if not ids:
+        remaining -= 1  # the node's member is one of `others`
+    needed = quorum(len(voters))
+    is_already_down = bool(ids) and ids.isdisjoint(facts.answered)
+    if len(voters) < 3 or remaining >= needed or is_already_down:
         return ""
     why = "; ".join(problems) or "there are too few other members"
-    return f"{why}: {left} of {len(voters)} etcd members would be left, but quorum needs {needed}"
+    return f"{why}: {remaining} of {len(voters)} etcd members would be left, but quorum needs {needed}"
 
 
 def lacks_quorum_after(facts: EtcdFacts, removed: Iterable[str]) -> str:
     """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
-    left = [m for m in facts.members if f"{m.id:x}" not in set(removed) and not m.learner]
-    problems = [problem for m in left if (problem := _problem(m, facts))]
-    healthy, needed = len(left) - len(problems), quorum(len(left))
-    if left and healthy >= needed:
+    remaining = [m for m in facts.members if f"{m.id:x}" not in set(removed) and not m.learner]
+    problems = _problems(remaining, facts)
+    healthy = len(remaining) - len(problems)
+    needed = quorum(len(remaining))
+    if remaining and healthy >= needed:
         return ""
     why = "; ".join(problems) or "there is no other voting member"
-    return f"{why}: {healthy} of the {len(left)} remaining etcd members would be healthy, but quorum needs {needed}"
+    return (
+        f"{why}: {healthy} of the {len(remaining)} remaining etcd members would be healthy, but quorum needs {needed}"
+    )
+
+
+def _problems(members: Iterable[Member], facts: EtcdFacts) -> list[str]:
+    """Return one message for each of these members that does not count toward a quorum."""
+    problems = (_problem(member, facts) for member in members)
+    return [problem for problem in problems if problem]
 
 
 def _problem(member: Member, facts: EtcdFacts) -> str:
@@ -101,8 +114,8 @@ def initial_cluster(members: Iterable[Member], name: str, peers: Sequence[str]) 
     """Return `--initial-cluster` for a member that joins: all members in the list, itself under its name."""
     # Source: etcd, `ValidateClusterAndAssignIDs`: a joining member compares this with the list of the others. It
     # refuses to start unless the number and the peer URLs are the same. The names of the others do not matter.
-    own = dict.fromkeys(peers, name)
-    pairs = {(own.get(url) or m.label, url) for m in members for url in m.peer_urls}
+    name_by_url = dict.fromkeys(peers, name)
+    pairs = {(name_by_url.get(url) or m.label, url) for m in members for url in m.peer_urls}
     return ",".join(f"{member}={url}" for member, url in sorted(pairs))
 
 
@@ -121,22 +134,25 @@ def manifest_for_join(manifest: str, cluster: str) -> str:
     if has_wanted_flags(manifest):
         return manifest
     if _STATE_VARIABLE in Manifest("etcd", manifest).variables:
-        return _rewritten(manifest, wanted)
+        return _with_rewritten_yaml(manifest, wanted)
     # Editing the lines keeps the operator's comments, but only works with one flag on each line.
     edited = _with_edited_lines(manifest, cluster)
-    return edited if has_wanted_flags(edited) else _rewritten(manifest, wanted)
+    return edited if has_wanted_flags(edited) else _with_rewritten_yaml(manifest, wanted)
 
 
 def _with_edited_lines(manifest: str, cluster: str) -> str:
-    line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster=.*$", re.MULTILINE)
-    state = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster-state=.*$", re.MULTILINE)
+    """Set both flags in the manifest's text. If the state flag is missing, add it after `--initial-cluster`."""
+    # Group 1 is the indentation and dash of a YAML list item, and group 2 is its quote, if any.
+    cluster_line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster=.*$", re.MULTILINE)
+    state_line = re.compile(r"^([ \t]*- )([\"']?)--initial-cluster-state=.*$", re.MULTILINE)
     ending = "\r" if "\r\n" in manifest else ""
-    more = "" if state.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
-    text = line.sub(rf"\1\2--initial-cluster={cluster}\2{more}{ending}", manifest, count=1)
-    return state.sub(rf"\1\2--initial-cluster-state={_STATE}\2{ending}", text, count=1)
+    added_state_line = "" if state_line.search(manifest) else rf"{ending}\n\1\2--initial-cluster-state={_STATE}\2"
+    text = cluster_line.sub(rf"\1\2--initial-cluster={cluster}\2{added_state_line}{ending}", manifest, count=1)
+    return state_line.sub(rf"\1\2--initial-cluster-state={_STATE}\2{ending}", text, count=1)
 
 
-def _rewritten(manifest: str, flags: Mapping[str, str]) -> str:
+def _with_rewritten_yaml(manifest: str, flags: Mapping[str, str]) -> str:
+    """Set the flags in the parsed manifest, and serialize it again. Comments are lost."""
     parsed = Manifest("etcd", manifest)
     # etcd ignores its flags if it has a configuration file, and exits if a flag is also set as a variable.
     # Source: etcd's documentation, "Configuration options".
@@ -146,16 +162,16 @@ def _rewritten(manifest: str, flags: Mapping[str, str]) -> str:
         )
     pod = copy.deepcopy(parsed.document)
     container = pod["spec"]["containers"][parsed.spec["containers"].index(parsed.container)]
-    words = iter([*(container.pop("command", None) or ()), *(container.pop("args", None) or ())])
-    kept = []
-    for word in words:
-        name, equals, _ = str(word).partition("=")
+    args = iter([*(container.pop("command", None) or ()), *(container.pop("args", None) or ())])
+    other_args = []
+    for arg in args:
+        name, equals, _ = str(arg).partition("=")
         if not name.startswith("-") or name.lstrip("-") not in flags:
-            kept.append(word)
+            other_args.append(arg)
         elif not equals:
-            next(words, None)  # its value
+            next(args, None)  # its value
     key = "command" if parsed.container.get("command") else "args"
-    container[key] = [*kept, *(f"--{name}={value}" for name, value in flags.items())]
+    container[key] = [*other_args, *(f"--{name}={value}" for name, value in flags.items())]
     if _STATE_VARIABLE in parsed.variables:
         container["env"] = [each for each in container["env"] if each["name"] != _STATE_VARIABLE]
     return dump_as_kubeadm(pod)

@@ -6,14 +6,14 @@ mounted='' mount=''
 mount_of() { mount_image "$(value_in_manifest_of "$1" image)"; }
 mount_image() {
   mount=
-  place=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || return 0
-  mounted="$mounted $place"
-  if ctr --namespace k8s.io images mount "$1" "$place" > /dev/null 2>&1; then mount=$place; fi
+  mount_point=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || return 0
+  mounted="$mounted $mount_point"
+  if ctr --namespace k8s.io images mount "$1" "$mount_point" > /dev/null 2>&1; then mount=$mount_point; fi
 }
 unmount_images() {
-  for place in $mounted; do
-    ctr --namespace k8s.io images unmount --rm "$place" > /dev/null 2>&1 || true
-    rmdir -- "$place" 2> /dev/null || true
+  for mount_point in $mounted; do
+    ctr --namespace k8s.io images unmount --rm "$mount_point" > /dev/null 2>&1 || true
+    rmdir -- "$mount_point" 2> /dev/null || true
   done
   mounted=
 }

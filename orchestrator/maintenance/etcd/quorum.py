@@ -25,32 +25,34 @@ from orchestrator.maintenance.poll import poll_until_clear
 QUORUM_WAIT_S = 60.0
 
 
-def read_members(site: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
+def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
     """Read all members from the first host that has one, unless that one is a stray.
 
+    A stray is a member that lost its data and started a cluster of its own.
     If there are no members, `stacked` says whether etcd should be running on these hosts, or is external.
     """
-    stacked, control_planes = False, tuple(control_planes)
-    alone: list[EtcdFacts] = []
+    stacked = False
+    control_planes = tuple(control_planes)
+    single_member_lists: list[EtcdFacts] = []
     for name in control_planes:
         try:
-            answer = site.ask(name, ETCD)
+            output = reader.ask(name, ETCD)
         except HostError:
-            if not alone:
+            if not single_member_lists:
                 raise
             continue
-        if "embedded" in sections(answer):
-            return read_embedded(site, control_planes)
-        facts = parse_etcd(answer)
+        if "embedded" in sections(output):
+            return read_embedded(reader, control_planes)
+        facts = parse_etcd(output)
         if facts.members:
             # All members must have the same quota, so the flag of one is enough.
-            quota = "".join(section.text for section in sections(answer).get("quota", ()))
+            quota = "".join(section.text for section in sections(output).get("quota", ()))
             facts = replace(facts, statuses=with_quota(facts.statuses, quota_of(quota)))
             if len(facts.members) > 1:
                 return facts
-            alone.append(facts)  # a stray lists only itself, so the other hosts may know better
+            single_member_lists.append(facts)  # a stray lists only itself, so the other hosts may know better
         stacked |= facts.stacked
-    return max(alone, key=_revision, default=EtcdFacts(stacked=stacked))
+    return max(single_member_lists, key=_revision, default=EtcdFacts(stacked=stacked))
 
 
 def _revision(facts: EtcdFacts) -> int:
@@ -60,7 +62,7 @@ def _revision(facts: EtcdFacts) -> int:
 def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
     """Return the first of these nodes whose member lists all members, and that list; "" if none does."""
     error: HostError | FactUnreadable | None = None
-    alone: dict[str, EtcdFacts] = {}
+    single_member_lists: dict[str, EtcdFacts] = {}
     for name in nodes:
         try:
             facts = read_members(reader, [name])
@@ -70,9 +72,9 @@ def ask_members(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdF
         if len(facts.members) > 1:
             return name, facts
         if facts.members:
-            alone[name] = facts  # as in `read_members`
-    if alone:
-        return max(alone.items(), key=lambda item: _revision(item[1]))
+            single_member_lists[name] = facts  # as in `read_members`
+    if single_member_lists:
+        return max(single_member_lists.items(), key=lambda item: _revision(item[1]))
     if error is not None:
         raise error
     return "", EtcdFacts()
@@ -84,21 +86,22 @@ def leading_nodes(etcd: EtcdFacts) -> frozenset[str]:
     return frozenset(member.name for member in etcd.members if member.id in leaders)
 
 
-def leading_hosts(site: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) -> frozenset[str]:
+def leading_hosts(reader: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) -> frozenset[str]:
     """Return the hosts whose member is the leader. Member names may differ from node names, such as `etcd1`."""
-    hosts, leaders = tuple(hosts), leading_nodes(etcd)
+    hosts = tuple(hosts)
+    leaders = leading_nodes(etcd)
     if leaders <= set(hosts):
         return leaders
-    asked = attempt_all(hosts, lambda name: parse_host(name, site.ask(name, ETCD_HOST)))
-    return frozenset(outcome.item for outcome in asked if outcome.value and outcome.value.name in leaders)
+    outcomes = attempt_all(hosts, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
+    return frozenset(outcome.item for outcome in outcomes if outcome.value and outcome.value.name in leaders)
 
 
-def read_external_members(site: ClusterReader, node: str) -> EtcdFacts:
+def read_external_members(reader: ClusterReader, node: str) -> EtcdFacts:
     """Read an external etcd the way this node's API server does. Empty if the host has no etcdctl."""
-    return parse_etcd(site.ask(node, ETCD_ELSEWHERE))
+    return parse_etcd(reader.ask(node, ETCD_ELSEWHERE))
 
 
-def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], trace: str, run: StepContext) -> None:
+def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], job_state: str, run: StepContext) -> None:
     """Wait until etcd on the step's node can restart without losing quorum.
 
     An earlier health check verified this, but since then the node was drained or the run was stopped. The check is
@@ -106,7 +109,7 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], trace: str, 
     where the plan announces API downtime.
     """
     control_planes = step.params.control_planes
-    if step.node not in control_planes or len(control_planes) < 3 or trace == "running":
+    if step.node not in control_planes or len(control_planes) < 3 or job_state == "running":
         return
     if why := poll_until_clear(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
         raise Refused(
@@ -116,22 +119,24 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], trace: str, 
         )
 
 
-def why_not_restart(site: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
+def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
     """Return why the node's member must not restart. Query the other hosts first, because its own may be down."""
-    manifest = host_facts(site, node).manifests.get("etcd")
+    manifest = host_facts(reader, node).manifests.get("etcd")
     if manifest:
-        name, peers = manifest.flag("name"), tuple(manifest.flag("initial-advertise-peer-urls").split(","))
-    elif "embedded" in sections(site.ask(node, ETCD)):
-        return why_not_stop(read_embedded(site, control_planes), node)
-    elif (host := parse_host(node, site.ask(node, ETCD_HOST))).how:
-        name, peers = host.name, host.peer_urls
+        name = manifest.flag("name")
+        peers = tuple(manifest.flag("initial-advertise-peer-urls").split(","))
+    elif "embedded" in sections(reader.ask(node, ETCD)):
+        return why_not_stop(read_embedded(reader, control_planes), node)
+    elif (host := parse_host(node, reader.ask(node, ETCD_HOST))).how:
+        name = host.name
+        peers = host.peer_urls
     else:
         return ""
     try:
-        speaker, facts = ask_members(site, (*(n for n in control_planes if n != node), node))
+        responding_node, facts = ask_members(reader, (*(n for n in control_planes if n != node), node))
     except (FactUnreadable, HostError) as err:
         return f"no etcd member responds; {err}"
-    if not speaker:
+    if not responding_node:
         return "no etcd member responds"
-    own = [m.id for m in members_of_node(facts.members, name or node, peers)]
-    return has_quorum_without(facts, own)
+    member_ids = [m.id for m in members_of_node(facts.members, name or node, peers)]
+    return has_quorum_without(facts, member_ids)

@@ -6,9 +6,9 @@
 # seen. The restored copy needs twice the size of the snapshot, plus a new WAL of two 64 MB files.
 restore_snapshot() {
   unset ETCDCTL_API
-  place=$(dirname -- "$2") needed=$(($(stat -c %s "$3") * 2 + 134217728)) skip=
-  free=$(df -P -B1 "$place" | tail -n 1 | awk '{ print $4 }')
-  [ "$free" -ge "$needed" ] || { echo "$place has $free bytes free; a restored copy needs $needed" >&2; exit 5; }
+  parent_dir=$(dirname -- "$2") needed=$(($(stat -c %s "$3") * 2 + 134217728)) skip=
+  free=$(df -P -B1 "$parent_dir" | tail -n 1 | awk '{ print $4 }')
+  [ "$free" -ge "$needed" ] || { echo "$parent_dir has $free bytes free; a restored copy needs $needed" >&2; exit 5; }
   [ "$9" = yes ] || skip=--skip-hash-check
   rm -rf -- "$2"
   nice -n 19 "$1" snapshot restore "$3" --data-dir "$2" --name "$4" --initial-advertise-peer-urls "$5" \

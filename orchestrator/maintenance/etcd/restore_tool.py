@@ -16,35 +16,36 @@ _TAGS_WITH_ETCDUTL = {(3, 6): "3.6.5-0"}
 
 def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
     """Raise Refused unless a snapshot can be tested and restored for the member on this host."""
-    answer = reader.ask(host.node, RESTORE_TOOL)
-    if host.service and not sections(answer).text("tool"):
+    output = reader.ask(host.node, RESTORE_TOOL)
+    if host.service and not sections(output).text("tool"):
         raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install("etcdutl"))
-    _require(host.node, answer)
+    _require_tool(host.node, output)
 
 
 def require_for_image(reader: ClusterReader, node: str, image: str) -> None:
     """Raise Refused unless the node can restore data for another etcd."""
-    _require(node, reader.ask(node, RESTORE_TOOL, image))
+    _require_tool(node, reader.ask(node, RESTORE_TOOL, image))
 
 
-def _require(node: str, answer: str) -> None:
-    parts = sections(answer)
+def _require_tool(node: str, output: str) -> None:
+    """Raise Refused, with installation hints, if describe_restore_tool.sh reports a missing binary."""
+    parts = sections(output)
     image = parts.text("image").partition("@")[0]
     repository, _, tag = image.rpartition(":")
     version = parse(tag)
     release = f"{version.major}.{version.minor}.{version.patch}" if version else "VERSION"
-    source = f"from etcd-v{release}-linux-*.tar.gz to /usr/local/bin on {node}"
+    from_release = f"from etcd-v{release}-linux-*.tar.gz to /usr/local/bin on {node}"
     has_ctr = bool(parts.text("ctr"))
     if "missing" in parts:
         reason = f"ctr cannot mount {image}" if has_ctr else "there is no ctr to mount its image"
         pull = f"on {node}, run: ctr -n k8s.io images pull {image}\nor " if has_ctr else ""
         raise Refused(
             f"{node}: a restore needs etcd's binaries, but etcd is not running and {reason}",
-            remedy=f"{pull}copy etcd, etcdctl and etcdutl {source}",
+            remedy=f"{pull}copy etcd, etcdctl and etcdutl {from_release}",
         )
     if parts.text("tool"):
         return
-    remedy = f"copy etcdutl {source}"
+    remedy = f"copy etcdutl {from_release}"
     if version and has_ctr and (other_tag := _TAGS_WITH_ETCDUTL.get((version.major, version.minor))):
         remedy = f"on {node}, run: ctr -n k8s.io images pull {repository}:{other_tag}\nor {remedy}"
     raise Refused(f"{node} has no etcdutl for {image or 'its etcd'}, which a restore needs", remedy=remedy)

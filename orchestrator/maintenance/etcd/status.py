@@ -1,4 +1,4 @@
-"""Read etcd's members and their hosts, and plan etcd maintenance."""
+"""Read etcd's members and their hosts."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ def survey(app: Connection) -> Etcd:
     if not hosts:
         raise no_control_plane(unreached)
     if not any(host.how for host in hosts.values()):
-        others, more = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
-        hosts |= {name: host for name, host in others.items() if host.how}
-        unreached |= more
+        workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
+        hosts |= {name: host for name, host in workers.items() if host.how}
+        unreached |= unreached_workers
     return with_members(reader, cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
 
 
@@ -60,8 +60,10 @@ def read_nodes(app: Connection) -> tuple[Node, ...]:
 
 def refuse_embedded(nodes: Sequence[Node]) -> None:
     """Refuse k3s and RKE2, which have their own commands for their datastore."""
-    if found := rancher.distribution(nodes):
-        raise Refused(f"{found.name} manages the datastore of this cluster", remedy=rancher.datastore_advice(nodes))
+    if distribution := rancher.distribution(nodes):
+        raise Refused(
+            f"{distribution.name} manages the datastore of this cluster", remedy=rancher.datastore_advice(nodes)
+        )
 
 
 def no_control_plane(unreached: Mapping[str, str]) -> Refused:
@@ -84,25 +86,25 @@ def add_service_hosts(
         return hosts, unreached
     if not hosts and managed_cluster(cluster.nodes):  # the addresses of its API servers are the provider's
         return hosts, unreached
-    found = cluster.services(all_nodes=False)
-    names = dict.fromkeys((*found.hosts_of(API_SERVER), *found.hosts_of(ETCD)))
+    services = cluster.services(all_nodes=False)
+    names = dict.fromkeys((*services.hosts_of(API_SERVER), *services.hosts_of(ETCD)))
     unread = [name for name in names if name not in (*hosts, *unreached)]
-    more, failed = read_hosts(cluster.app.reader, unread, all_may_be_off=True)
+    new_hosts, failed = read_hosts(cluster.app.reader, unread, all_may_be_off=True)
     # While the API is down, a host may be known by its member's name as well.
-    known = {host.addresses for host in hosts.values() if host.addresses}
-    saved = {destination_of(host): host.name for host in cluster.other_hosts}
-    silent = {saved.get(name, name): why for name, (why, _) in found.unreached.items()}
-    hosts = hosts | {name: host for name, host in more.items() if host.addresses not in known}
-    return hosts, {name: why for name, why in (silent | failed | unreached).items() if name not in hosts}
+    known_addresses = {host.addresses for host in hosts.values() if host.addresses}
+    name_by_destination = {destination_of(host): host.name for host in cluster.other_hosts}
+    not_discovered = {name_by_destination.get(name, name): why for name, (why, _) in services.unreached.items()}
+    hosts = hosts | {name: host for name, host in new_hosts.items() if host.addresses not in known_addresses}
+    return hosts, {name: why for name, why in (not_discovered | failed | unreached).items() if name not in hosts}
 
 
 def read_hosts(
     reader: ClusterReader, names: Sequence[str], *, all_may_be_off: bool = False
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
-    """Return the hosts that responded, and the error for each of the others."""
+    """Return the hosts that responded, and the errors of the others. Raise if none did, unless `all_may_be_off`."""
     outcomes = attempt_all(names, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
-    hosts = {o.item: o.value for o in outcomes if o.value is not None}
-    errors = {o.item: o.error for o in outcomes if o.error is not None}
+    hosts = {outcome.item: outcome.value for outcome in outcomes if outcome.value is not None}
+    errors = {outcome.item: outcome.error for outcome in outcomes if outcome.error is not None}
     for error in errors.values():
         if not (hosts or all_may_be_off) or not isinstance(error, HostError):
             raise error
@@ -126,14 +128,19 @@ def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
 def describe_stray(etcd: Etcd, node: str) -> str:
     """Say what it means that a node serves a different etcd cluster, and how to repair it."""
     guide = suggest.orchestrator("help disaster-recovery")
-    own = etcd.hosts[node].status
-    if own and etcd.facts.statuses and own.revision > max(status.revision for status in etcd.facts.statuses):
+    stray_status = etcd.hosts[node].status
+    if (
+        stray_status
+        and etcd.facts.statuses
+        and stray_status.revision > max(status.revision for status in etcd.facts.statuses)
+    ):
         return (
             f"{node} serves a different etcd cluster with more writes, so the other members may be the ones that lost "
             f"their data. Before you replace any, see: {guide}"
         )
     repair = f"To repair it: {suggest.orchestrator('etcd replace-member', node)}"
-    if len(etcd.facts.answered) < quorum(sum(not member.learner for member in etcd.facts.members)):
+    voters = [member for member in etcd.facts.members if not member.learner]
+    if len(etcd.facts.answered) < quorum(len(voters)):
         repair = f"Too few members are left to replace it; see: {guide}"
     return (
         f"{node} serves a different etcd cluster, probably because it lost its data; writes that go there will be "
@@ -146,14 +153,24 @@ def with_members(
 ) -> Etcd:
     """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
     hosts = mark_strays(hosts)
-    servers = {name: host for name, host in hosts.items() if host.servers}
-    connected = {} if any(h.how for h in servers.values()) else {name: h for name, h in servers.items() if h.external}
-    external = next((host.servers for host in connected.values()), "")
+    clients = _external_etcd_clients(hosts)
+    endpoints = hosts[clients[0]].servers if clients else ""
     facts = read_members(reader, [name for name, host in hosts.items() if host.runs and host.health != STRAY])
-    for name in () if facts.members else connected:
-        if (theirs := read_external_members(reader, name)).members:
-            return Etcd(cluster, at, hosts, theirs, external, name, unreached)
-    return Etcd(cluster, at, hosts, facts, external, unreached=unreached)
+    etcd = Etcd(cluster, at, hosts, facts, external=endpoints, unreached=unreached)
+    if facts.members:
+        return etcd
+    for name in clients:
+        external_facts = read_external_members(reader, name)
+        if external_facts.members:
+            return replace(etcd, facts=external_facts, through=name)
+    return etcd
+
+
+def _external_etcd_clients(hosts: Mapping[str, EtcdHost]) -> list[str]:
+    """Return the hosts whose API server uses an external etcd; none if any API server has etcd on its own host."""
+    if any(host.servers and host.how for host in hosts.values()):
+        return []
+    return [name for name, host in hosts.items() if host.external]
 
 
 def hashes(reader: ClusterReader, names: Sequence[str], revision: int) -> dict[str, MemberHash | None]:

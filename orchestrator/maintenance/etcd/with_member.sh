@@ -10,35 +10,37 @@ set -u
 use_process() {
   pid=$1 root=/proc/$1/root arguments=$(lines_of "$1" cmdline)
   variables=$(lines_of "$1" environ | sed -n '/^ETCD_/p')
-  settings=$(given config-file)
+  settings=$(startup_flag config-file)
 }
-find_server_words() (
+# Print the API server's arguments, one per line: from its manifest, its process, or its stopped unit.
+find_server_args() (
   if static kube-apiserver; then manifest_flags kube-apiserver
   elif process=$(serving_process) && [ -n "$process" ]; then lines_of "$process" cmdline
-  else for found in $(units_of kube-apiserver | sed 1q); do
-    program_of "$found"; unit_words "$found" | sed -n 's/^arg //p'
+  else for api_unit in $(units_of kube-apiserver | sed 1q); do
+    program_of "$api_unit"; unit_words "$api_unit" | sed -n 's/^arg //p'
   done
   fi
 )
-serves() {
+has_client_url() {
   listens=$(flag listen-client-urls)
   echo "${listens:-http://localhost:2379},$(flag advertise-client-urls)" | tr , '\n' | loopback | grep -q "$@"
 }
-# `find_service WORDS…` selects the first service whose client URL matches these grep(1) arguments.
+# `find_service ARGS…` selects the first service whose client URL matches these grep(1) arguments.
 find_service() {
   for process in $(services etcd); do
     use_process "$process"
     service=$(unit_of_process "$pid" etcd)
-    serves "$@" || continue
+    has_client_url "$@" || continue
     home=$(dirname -- "$(readlink "/proc/$pid/exe")")
     return 0
   done
+  # No running service matches, so try the stopped ones.
   pid='' root=''
   for service in $(units_of etcd); do
     arguments=$(unit_arguments "$service")
-    variables=$(unit_words "$service" | sed -n 's/^env ETCD_/ETCD_/p'); settings=$(given config-file)
+    variables=$(unit_words "$service" | sed -n 's/^env ETCD_/ETCD_/p'); settings=$(startup_flag config-file)
     # Skip a unit that a package installed but nobody configured.
-    [ -n "$wanted$(flag advertise-client-urls)" ] && serves "$@" || continue
+    [ -n "$wanted$(flag advertise-client-urls)" ] && has_client_url "$@" || continue
     home=$(printf '%s\n' "$(program_of "$service")" "$arguments" | grep -E '(^|/)etcd$' | sed 1q)
     home=$(dirname -- "$(readlink -m -- "$(command -v "$home" || echo "$home")")")
     return 0
@@ -46,7 +48,7 @@ find_service() {
   service='' settings='' arguments='' variables=''
   return 1
 }
-server_words=$(find_server_words)
+server_args=$(find_server_args)
 for process in $(pids_of etcd | tail -n 1); do use_process "$process"; done
 if [ -z "$pid" ] && ! static etcd; then
   wanted=$(server etcd-servers | tr , '\n' | loopback)
@@ -55,6 +57,6 @@ if [ -z "$pid" ] && ! static etcd; then
   fi
 fi
 export ORCHESTRATOR_MEMBER_PID="$pid" ORCHESTRATOR_MEMBER_ROOT="$root" ORCHESTRATOR_MEMBER_SETTINGS="$settings"
-export ORCHESTRATOR_MEMBER_SERVICE="$service" ORCHESTRATOR_MEMBER_HOME="$home" ORCHESTRATOR_SERVER_WORDS="$server_words"
+export ORCHESTRATOR_MEMBER_SERVICE="$service" ORCHESTRATOR_MEMBER_HOME="$home" ORCHESTRATOR_SERVER_WORDS="$server_args"
 export ORCHESTRATOR_MEMBER_ARGUMENTS="$arguments" ORCHESTRATOR_MEMBER_VARIABLES="$variables"
 exec "$@"

@@ -21,6 +21,8 @@ from typing import BinaryIO
 
 from orchestrator.errors import SnapshotInvalid
 
+#: An element of a leaf page: flags, key, and the start and end of the value. On a branch page, the first two are the
+#: child's page number and first key. This is a plain tuple for speed: a database has millions of them.
 _Pair = tuple[int, bytes, int, int]
 
 #: bbolt uses the page size of the machine. Source: Go's ports to Linux.
@@ -41,15 +43,21 @@ MAX_BUCKETS = 256
 _MAGIC = 0xED0CDAED
 _VERSION = 2
 _NO_FREELIST = 0xFFFFFFFFFFFFFFFF
-_BRANCH, _LEAF, _FREELIST = 0x01, 0x02, 0x10
-_BUCKET = 0x01
+#: Page flags.
+_BRANCH = 0x01
+_LEAF = 0x02
+_FREELIST = 0x10
+_BUCKET = 0x01  # the flag of a leaf element whose value is a bucket
+_BUCKET_HEADER_BYTES = 16  # root page and sequence
 _HEADER = struct.Struct("<QHHI")  # number, flags, count, overflow
 #: Magic, version, page size, flags, root, sequence, freelist, high water, txid, sum.
 _META = struct.Struct("<IIIIQQQQQQ")
 _LEAF_ELEMENT = struct.Struct("<IIII")  # flags, position, key size, value size
 _BRANCH_ELEMENT = struct.Struct("<IIQ")  # position, key size, page
 _ELEMENT_BYTES = 16
-_VISITED, _FREE = 1, 2
+#: The states of a page during a walk. 0 means that nothing has referred to it yet.
+_VISITED = 1
+_FREE = 2
 _CHUNK_BYTES = 1 << 16
 
 
@@ -64,16 +72,18 @@ class Source:
         self.size_bytes = size_bytes
         self._pread = pread
 
-    def read(self, at: int, length: int) -> bytes:
+    def read(self, offset: int, length: int) -> bytes:
         parts = []
         missing = length
         while missing:
             try:
-                part = self._pread(missing, at + length - missing)
+                part = self._pread(missing, offset + length - missing)
             except OSError as err:
-                raise self.invalid(f"is unreadable at byte {at}: {err.strerror or err}") from err
+                raise self.invalid(f"is unreadable at byte {offset}: {err.strerror or err}") from err
             if not part:
-                raise self.invalid(f"is truncated at byte {at + length - missing}; expected at least {at + length}")
+                raise self.invalid(
+                    f"is truncated at byte {offset + length - missing}; expected at least {offset + length}"
+                )
             parts.append(part)
             missing -= len(part)
         return parts[0] if len(parts) == 1 else b"".join(parts)
@@ -86,7 +96,7 @@ class Source:
 def open_source(file: Path | BinaryIO) -> Iterator[Source]:
     """Open a path, or use a file object that can seek."""
     if not isinstance(file, Path):
-        yield _check_size(Source(str(getattr(file, "name", "the file")), file.seek(0, os.SEEK_END), _seeking(file)))
+        yield _check_size(Source(str(getattr(file, "name", "the file")), file.seek(0, os.SEEK_END), _pread_for(file)))
         return
     try:
         # Without O_NONBLOCK, opening a FIFO would wait for a writer.
@@ -108,9 +118,9 @@ def _check_size(source: Source) -> Source:
     return source
 
 
-def _seeking(file: BinaryIO) -> Callable[[int, int], bytes]:
-    def pread(length: int, at: int) -> bytes:
-        file.seek(at)
+def _pread_for(file: BinaryIO) -> Callable[[int, int], bytes]:
+    def pread(length: int, offset: int) -> bytes:
+        file.seek(offset)
         return file.read(length)
 
     return pread
@@ -154,6 +164,7 @@ def newest_meta(source: Source, size_bytes: int) -> MetaPage:
 
 
 def _parse_meta(page: bytes) -> MetaPage | str:
+    """Parse a meta page, or return why it is invalid."""
     magic, version, size, _, root, _, freelist, high_water, txid, checksum = _META.unpack_from(page, _HEADER.size)
     if magic == int.from_bytes(_MAGIC.to_bytes(4, "little"), "big"):
         return "was written on a big-endian machine, which is not supported"
@@ -165,10 +176,17 @@ def _parse_meta(page: bytes) -> MetaPage | str:
         return f"does not match its checksum {checksum:016x}"
     if size not in PAGE_SIZES:
         return f"has an invalid page size of {size} bytes"
-    return MetaPage(size, root, None if freelist == _NO_FREELIST else freelist, high_water, txid)
+    return MetaPage(
+        page_size_bytes=size,
+        root=root,
+        freelist=None if freelist == _NO_FREELIST else freelist,
+        high_water=high_water,
+        txid=txid,
+    )
 
 
 def fnv1a(content: bytes) -> int:
+    """Return the 64-bit FNV-1a hash, which is the checksum of meta pages."""
     total = 0xCBF29CE484222325
     for byte in content:
         total = (total ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF
@@ -199,8 +217,9 @@ class Walk:
     def __init__(self, source: Source, size_bytes: int) -> None:
         self.meta = newest_meta(source, size_bytes)
         self._source = source
-        self._seen = bytearray(self.meta.high_water)  # 512 KiB for 2 GiB
-        self._seen[:2] = bytes((_VISITED, _VISITED))[: len(self._seen)]
+        self._page_states = bytearray(self.meta.high_water)  # 512 KiB for 2 GiB
+        # The two meta pages. A damaged file may claim to have fewer pages than that.
+        self._page_states[:2] = bytes((_VISITED, _VISITED))[: len(self._page_states)]
         if self.meta.freelist is not None:
             self._mark_free(self.meta.freelist)
 
@@ -213,21 +232,23 @@ class Walk:
             for flags, name, start, stop in leaf.pairs:
                 if flags != _BUCKET:
                     raise self.invalid(leaf.number, f"has flags {flags:#x} for {name[:32]!r}, which must be a bucket")
-                if not 16 <= stop - start <= self.meta.page_size_bytes:  # inline ones are a quarter of a page at most
+                # An inline bucket takes at most a quarter of a page.
+                if not _BUCKET_HEADER_BYTES <= stop - start <= self.meta.page_size_bytes:
                     raise self.invalid(leaf.number, f"has {stop - start} bytes for bucket {name[:32]!r}")
                 if len(buckets) >= MAX_BUCKETS:
                     raise self.invalid(leaf.number, f"has more than {MAX_BUCKETS} buckets; etcd has ten")
                 (root,) = struct.unpack_from("<Q", leaf.body, start)
-                inline = b"" if root else leaf.body[start + 16 : stop]
+                inline = b"" if root else leaf.body[start + _BUCKET_HEADER_BYTES : stop]
                 buckets[name] = Bucket(name, leaf.number, root, inline)
         return buckets
 
     def leaves(self, bucket: Bucket) -> Iterator[Leaf]:
         """Return the leaf pages of a bucket, sorted by key."""
         for leaf in self._tree(bucket.root) if bucket.root else self._inline(bucket):
-            if any(pair[0] for pair in leaf.pairs):
-                flags, key, *_ = next(pair for pair in leaf.pairs if pair[0])
-                raise self.invalid(leaf.number, f"has flags {flags:#x} for {key[:32]!r} in bucket {bucket.name[:32]!r}")
+            for flags, key, _, _ in leaf.pairs:
+                if flags:  # etcd has no nested buckets
+                    problem = f"has flags {flags:#x} for {key[:32]!r} in bucket {bucket.name[:32]!r}"
+                    raise self.invalid(leaf.number, problem)
             yield leaf
 
     def _inline(self, bucket: Bucket) -> Iterator[Leaf]:
@@ -250,16 +271,20 @@ class Walk:
             if flags == _LEAF:
                 leaf = Leaf(number, body, self._pairs(number, body, count))
                 if leaf.pairs:
-                    self._check_range(number, leaf.pairs[0][1], leaf.pairs[-1][1], low, high)
+                    self._check_range(number, leaf.pairs, low, high)
                 yield leaf
                 continue
             children = self._pairs(number, body, count, branch=True)
-            self._check_range(number, children[0][1], children[-1][1], low, high)
-            ends = [*(child[1] for child in children[1:]), high]
-            below = [(child[0], child[1], end, depth + 1) for child, end in zip(children, ends, strict=True)]
-            stack.extend(reversed(below))
+            self._check_range(number, children, low, high)
+            # Each child's range ends at the first key of the next one. The first child must end up on top.
+            upper_bound = high
+            for page, first_key, _, _ in reversed(children):
+                stack.append((page, first_key, upper_bound, depth + 1))
+                upper_bound = first_key
 
-    def _check_range(self, number: int, first: bytes, last: bytes, low: bytes, high: bytes | None) -> None:
+    def _check_range(self, number: int, pairs: list[_Pair], low: bytes, high: bytes | None) -> None:
+        _, first, _, _ = pairs[0]
+        _, last, _, _ = pairs[-1]
         if first < low:
             raise self.invalid(number, f"begins with key {first[:32].hex()}, below its parent's {low[:32].hex()}")
         if high is not None and last >= high:
@@ -270,26 +295,26 @@ class Walk:
         size = self.meta.page_size_bytes
         self._check_unvisited(number, 1)
         body = self._source.read(number * size, size)
-        own_number, flags, count, overflow = _HEADER.unpack_from(body)
-        if own_number != number:
-            raise self.invalid(number, f"claims to be page {own_number}")
+        claimed_number, flags, count, overflow = _HEADER.unpack_from(body)
+        if claimed_number != number:
+            raise self.invalid(number, f"claims to be page {claimed_number}")
         if flags not in (_BRANCH, _LEAF):
             raise self.invalid(number, f"has flags {flags:#x}, so it is neither a branch nor a leaf")
         if overflow:
-            whole = (overflow + 1) * size
-            if whole > (MAX_LEAF_BYTES if flags == _LEAF else MAX_BRANCH_BYTES):
-                raise self.invalid(number, f"has {whole} bytes, more than an etcd page can have")
+            total_bytes = (overflow + 1) * size
+            if total_bytes > (MAX_LEAF_BYTES if flags == _LEAF else MAX_BRANCH_BYTES):
+                raise self.invalid(number, f"has {total_bytes} bytes, more than an etcd page can have")
             self._check_unvisited(number, overflow + 1)
-            body = self._source.read(number * size, whole)
-        self._seen[number : number + overflow + 1] = b"\x01" * (overflow + 1)
+            body = self._source.read(number * size, total_bytes)
+        self._page_states[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
         return flags, count, body
 
     def _check_unvisited(self, number: int, pages: int) -> None:
         top = self.meta.high_water
         if number < 2 or number + pages > top:
             raise self.invalid(number, f"(length {pages}) is outside pages 2 to {top - 1} of this file")
-        if self._seen.count(0, number, number + pages) != pages:
-            state = "free" if _FREE in self._seen[number : number + pages] else "referenced twice"
+        if self._page_states.count(0, number, number + pages) != pages:
+            state = "free" if _FREE in self._page_states[number : number + pages] else "referenced twice"
             raise self.invalid(number, f"(length {pages}) is in use and {state}")
 
     def _pairs(self, number: int, body: bytes, count: int, *, branch: bool = False) -> list[_Pair]:
@@ -298,29 +323,31 @@ class Walk:
         Keys must be strictly ascending. Pairs may neither overlap nor leave the page.
         """
         noun, nouns = ("child", "children") if branch else ("pair", "pairs")
-        table, size = _HEADER.size, len(body)
-        end = table + _ELEMENT_BYTES * count
+        element_offset = _HEADER.size
+        size = len(body)
+        end = element_offset + _ELEMENT_BYTES * count
         if end > size or (branch and not count):
             raise self.invalid(number, f"has {count} {nouns}" + (f", too many for its {size} bytes" if count else ""))
-        elements = memoryview(body)[table:end]
+        elements = memoryview(body)[element_offset:end]
         rows: Iterator[tuple[int, int, int, int]] = _LEAF_ELEMENT.iter_unpack(elements)
         if branch:
             rows = ((page, position, length, 0) for position, length, page in _BRANCH_ELEMENT.iter_unpack(elements))
-        last = b""
+        previous_key = b""
         pairs: list[_Pair] = []
         for flags, position, key_size, value_size in rows:
-            start = table + position
-            middle = start + key_size
-            stop = middle + value_size
+            start = element_offset + position
+            value_start = start + key_size
+            stop = value_start + value_size
             if start < end or stop > size or key_size > MAX_KEY_BYTES:
-                place = f"at bytes {start} to {stop}, not in {end} to {size}"
-                raise self.invalid(number, f"has {noun} {len(pairs)} {place}")
-            key = body[start:middle]
-            if key <= last:
-                raise self.invalid(number, f"has key {key[:32].hex()} after {last[:32].hex()}: out of order")
-            pairs.append((flags, key, middle, stop))
-            last, end = key, stop
-            table += _ELEMENT_BYTES
+                extent = f"at bytes {start} to {stop}, not in {end} to {size}"
+                raise self.invalid(number, f"has {noun} {len(pairs)} {extent}")
+            key = body[start:value_start]
+            if key <= previous_key:
+                raise self.invalid(number, f"has key {key[:32].hex()} after {previous_key[:32].hex()}: out of order")
+            pairs.append((flags, key, value_start, stop))
+            previous_key = key
+            end = stop
+            element_offset += _ELEMENT_BYTES
         return pairs
 
     def _mark_free(self, number: int) -> None:
@@ -328,21 +355,22 @@ class Walk:
         # Source: bbolt: if the count is 65535, the first entry holds the real count.
         size = self.meta.page_size_bytes
         self._check_unvisited(number, 1)
-        own_number, flags, count, overflow = _HEADER.unpack(self._source.read(number * size, _HEADER.size))
-        if own_number != number or flags != _FREELIST:
-            problem = f"has flags {flags:#x} and claims to be page {own_number}, but must be the free list"
+        claimed_number, flags, count, overflow = _HEADER.unpack(self._source.read(number * size, _HEADER.size))
+        if claimed_number != number or flags != _FREELIST:
+            problem = f"has flags {flags:#x} and claims to be page {claimed_number}, but must be the free list"
             raise self.invalid(number, problem)
         self._check_unvisited(number, overflow + 1)
-        at, stop = number * size + _HEADER.size, (number + overflow + 1) * size
+        offset = number * size + _HEADER.size
+        stop = (number + overflow + 1) * size
         if count == 0xFFFF:
-            (count,) = struct.unpack("<Q", self._source.read(at, 8))
-            at += 8
-        if count * 8 > stop - at:
+            (count,) = struct.unpack("<Q", self._source.read(offset, 8))
+            offset += 8
+        if count * 8 > stop - offset:
             raise self.invalid(number, f"lists {count} free pages, too many for its {overflow + 1} pages")
-        self._seen[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
-        stop = at + count * 8
-        for begin in range(at, stop, _CHUNK_BYTES):
+        self._page_states[number : number + overflow + 1] = bytes([_VISITED]) * (overflow + 1)
+        stop = offset + count * 8
+        for begin in range(offset, stop, _CHUNK_BYTES):
             for (page,) in struct.iter_unpack("<Q", self._source.read(begin, min(_CHUNK_BYTES, stop - begin))):
-                if page >= len(self._seen) or self._seen[page]:
+                if page >= len(self._page_states) or self._page_states[page]:
                     raise self.invalid(number, f"lists page {page} as free, but it is in use or out of range")
-                self._seen[page] = _FREE
+                self._page_states[page] = _FREE

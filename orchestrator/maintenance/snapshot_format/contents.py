@@ -24,13 +24,15 @@ OTHER = "(other)"
 ROOT = "/registry/"
 #: Further kinds, namespaces and ciphers are counted as other. A cluster has a few hundred kinds.
 MAX_KINDS = 8192
-MAX_PLACES = 1 << 17
+MAX_NAMESPACES = 1 << 17
 MAX_CIPHERS = 1024
 LARGEST = 10
+_PROTOBUF_MAGIC = b"k8s\x00"
 _ENCRYPTED = re.compile(rb"k8s:enc:([a-z0-9]{1,32}):(v[0-9]{1,3}):([^:]{1,253}):")
 
 # ---- keys -----------------------------------------------------------------------------------------------------
 
+# API group -> its kinds. `KIND:RESOURCE` gives a resource name that is not the regular plural.
 # Source: Kubernetes 1.37, `pkg/kubeapiserver/default_storage_factory_builder.go` and k8s.io/apiserver
 # `DefaultStorageFactory.ResourcePrefix`: built-in resources are stored by their name alone, whatever their group.
 _BUILT_IN = {
@@ -60,32 +62,43 @@ _BUILT_IN = {
     "scheduling.k8s.io": "PriorityClass",
     "storage.k8s.io": "CSIDriver CSINode CSIStorageCapacity StorageClass VolumeAttachment VolumeAttributesClass",
     "storagemigration.k8s.io": "StorageVersionMigration",
-}  # fmt: skip
+}
 #: Path in etcd -> resource, where they differ.
-_SPECIAL = {
-    "controllers": "replicationcontrollers", "ingress": "ingresses", "minions": "nodes",
-    "podsecuritypolicy": "podsecuritypolicies", "services/endpoints": "endpoints", "services/specs": "services",
-}  # fmt: skip
+_IRREGULAR_PATHS = {
+    "controllers": "replicationcontrollers",
+    "ingress": "ingresses",
+    "minions": "nodes",
+    "podsecuritypolicy": "podsecuritypolicies",
+    "services/endpoints": "endpoints",
+    "services/specs": "services",
+}
 #: Groups with a path of their own, like those of custom resources: their servers are built into the API server.
 _GROUPED = frozenset({"apiextensions.k8s.io", "apiregistration.k8s.io"})
 
 
 def _plural(kind: str) -> str:
     name = kind.lower()
-    return f"{name}es" if name.endswith("s") else f"{name[:-1]}ies" if name.endswith("y") else f"{name}s"
+    if name.endswith("s"):
+        return f"{name}es"
+    if name.endswith("y"):
+        return f"{name[:-1]}ies"
+    return f"{name}s"
 
 
-def _table() -> dict[str, tuple[str, str, str]]:
+def _built_in_by_path() -> dict[str, tuple[str, str, str]]:
     """Return the path below the root of each built-in resource -> its kind, group and resource."""
     table = {}
-    for group, words in _BUILT_IN.items():
-        for kind, _, plural in (word.partition(":") for word in words.split()):
+    for group, kinds in _BUILT_IN.items():
+        for entry in kinds.split():
+            kind, _, plural = entry.partition(":")
             resource = plural or _plural(kind)
             table[f"{group}/{resource}" if group in _GROUPED else resource] = (kind, group, resource)
-    return table | {stored: table.pop(resource) for stored, resource in _SPECIAL.items()}
+    for path, resource in _IRREGULAR_PATHS.items():
+        table[path] = table.pop(resource)
+    return table
 
 
-_STORED = _table()
+_BUILT_IN_BY_PATH = _built_in_by_path()
 
 
 class Key(msgspec.Struct, frozen=True, gc=False):
@@ -114,14 +127,18 @@ def parse_key(key: bytes) -> Key:
     depth = 2 if "." in parts[0] or parts[0] == "services" else 1
     names = parts[depth:]
     if not text.startswith(ROOT) or not all(parts) or len(names) not in (1, 2):
-        return Key(OTHER, "", "", "", text)
-    stored = "/".join(parts[:depth])
-    if stored in _STORED:
-        kind, group, resource = _STORED[stored]
+        return Key(OTHER, group="", resource="", namespace="", name=text)
+    path = "/".join(parts[:depth])
+    if path in _BUILT_IN_BY_PATH:
+        kind, group, resource = _BUILT_IN_BY_PATH[path]
     elif "." in parts[0]:
-        kind, group, resource = f"{parts[1]}.{parts[0]}", parts[0], parts[1]
+        kind = f"{parts[1]}.{parts[0]}"
+        group = parts[0]
+        resource = parts[1]
     else:
-        kind, group, resource = stored, "", stored
+        kind = path
+        group = ""
+        resource = path
     return Key(kind, group, resource, "" if len(names) == 1 else names[0], names[-1])
 
 
@@ -146,9 +163,11 @@ def parse_cipher(value: bytes) -> Cipher | None:
 def form_of(value: bytes) -> str:
     """Return the format of a value: `protobuf`, `json` (custom resources), `encrypted`, or `other`."""
     # Source: k8s.io/apimachinery `runtime/serializer/protobuf`: objects begin with `k8s` and a zero byte.
-    if value.startswith(b"k8s\x00"):
+    if value.startswith(_PROTOBUF_MAGIC):
         return "protobuf"
-    return "json" if value.startswith(b"{") else "encrypted" if _ENCRYPTED.match(value) else "other"
+    if value.startswith(b"{"):
+        return "json"
+    return "encrypted" if _ENCRYPTED.match(value) else "other"
 
 
 # ---- count ----------------------------------------------------------------------------------------------------
@@ -179,7 +198,7 @@ class ObjectCounts:
     groups: Mapping[str, int]  # group of custom resources -> number of objects
 
 
-def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLACES) -> ObjectCounts:
+def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX_NAMESPACES) -> ObjectCounts:
     """Count the live keys of a snapshot. Checksums are not compared: see `snapshot.examine`, also for `trailer`.
 
     Memory use is bounded, whatever the file contains.
@@ -190,22 +209,26 @@ def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLA
     ciphers: Counter[Cipher] = Counter()
     largest: list[tuple[int, bytes]] = []
     for entry in entries(path, trailer=trailer):
-        key, size_bytes, cipher = parse_key(entry.key), len(entry.key) + len(entry.value), parse_cipher(entry.value)
+        key = parse_key(entry.key)
+        size_bytes = len(entry.key) + len(entry.value)
+        cipher = parse_cipher(entry.value)
         name = (key.kind, key.group, key.resource)
         if name not in kinds and len(kinds) >= MAX_KINDS:
             name = (OTHER, "", "")
-        kind = kinds.setdefault(name, Kind(*name, 0, 0, 0, {}))
+        kind = kinds.setdefault(name, Kind(*name, objects=0, size_bytes=0, encrypted=0, namespaces={}))
         kind.objects += 1
         kind.size_bytes += size_bytes
-        kind.encrypted += cipher is not None
         namespace = key.namespace
         if namespace not in kind.namespaces:
-            namespace = namespace if namespaces < max_places else OTHER
+            namespace = namespace if namespaces < max_namespaces else OTHER
             namespaces += 1
         kind.namespaces[namespace] = kind.namespaces.get(namespace, 0) + 1
         forms[form_of(entry.value)] += 1
         if cipher:
-            ciphers[cipher if cipher in ciphers or len(ciphers) < MAX_CIPHERS else Cipher(OTHER)] += 1
+            kind.encrypted += 1
+            if cipher not in ciphers and len(ciphers) >= MAX_CIPHERS:
+                cipher = Cipher(OTHER)
+            ciphers[cipher] += 1
         heapq.heappush(largest, (size_bytes, entry.key))
         if len(largest) > LARGEST:
             heapq.heappop(largest)
@@ -213,7 +236,8 @@ def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLA
     groups: Counter[str] = Counter()
     for kind in ordered:
         kind.namespaces = dict(sorted(kind.namespaces.items()))
-        groups.update({kind.group: kind.objects} if Key(kind.kind, kind.group, kind.resource, "", "").custom else {})
+        if Key(kind.kind, kind.group, kind.resource, namespace="", name="").custom:
+            groups[kind.group] += kind.objects
     return ObjectCounts(
         objects=sum(kind.objects for kind in ordered),
         size_bytes=sum(kind.size_bytes for kind in ordered),
@@ -228,7 +252,8 @@ def count_objects(path: Path, *, trailer: bool = True, max_places: int = MAX_PLA
 # ---- ConfigMaps -----------------------------------------------------------------------------------------------
 
 #: Tags of the fields 1 and 2, if they have a length. Source: protobuf's encoding, "Message structure".
-_FIRST, _SECOND = 0x0A, 0x12
+_FIELD_1 = 0x0A
+_FIELD_2 = 0x12
 
 
 def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
@@ -251,9 +276,17 @@ def _string_map(value: bytes) -> dict[str, str]:
     """Parse field 2 of an object as a map of strings."""
     # Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
     strings = {}
-    for tag, start, stop in fields(value, 4, len(value)):
-        for inner, at, end in fields(value, start, stop) if tag == _SECOND else ():
-            if inner == _SECOND:
-                pair = {t: value[a:z].decode() for t, a, z in fields(value, at, end)}
-                strings[pair.get(_FIRST, "")] = pair.get(_SECOND, "")
+    for tag, start, stop in fields(value, len(_PROTOBUF_MAGIC), len(value)):
+        if tag != _FIELD_2:
+            continue
+        for entry_tag, entry_start, entry_stop in fields(value, start, stop):
+            if entry_tag == _FIELD_2:
+                key, text = _map_entry(value, entry_start, entry_stop)
+                strings[key] = text
     return strings
+
+
+def _map_entry(message: bytes, start: int, stop: int) -> tuple[str, str]:
+    """Parse the key and the value of one entry of a protobuf map."""
+    by_tag = {tag: message[begin:end].decode() for tag, begin, end in fields(message, start, stop)}
+    return by_tag.get(_FIELD_1, ""), by_tag.get(_FIELD_2, "")

@@ -6,6 +6,7 @@ import contextlib
 import sqlite3
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -15,6 +16,7 @@ from orchestrator.errors import BackupError, FactUnreadable
 from orchestrator.maintenance.snapshot_format.contents import OTHER, Key, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 
+#: Key, revision, and the `version` that is compared: a hash of the value, or the revision again.
 _Rows = Iterable[tuple[bytes, int, int]]
 
 _ROUTINE = frozenset({"Event", "MasterLease", "PeerServerLease"})
@@ -59,9 +61,9 @@ def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Chan
     by their hash, which has a random key in each process. Checksums are not compared: see `snapshot.examine`, also for
     the `trailer` of `after`.
     """
-    sides = entries(before), entries(after, trailer=trailer)
-    old, new = (((e.key, e.mod_revision, hash(e.value)) for e in keys) for keys in sides)
-    return _changes(old, new, "mark != excluded.mark")
+    old = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(before))
+    new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, trailer=trailer))
+    return _changes(old, new, "version != excluded.version")
 
 
 def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
@@ -70,28 +72,29 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
     The values of a running etcd are not read: a key has changed if its revision is higher than in the snapshot. Only
     keys that begin with `/` are compared.
     """
-    stored = entries(before, prefix=b"/")
-    old, new = (((e.key, e.mod_revision, e.mod_revision) for e in keys) for keys in (stored, live))
-    return _changes(old, new, "mark < excluded.mark")
+    old = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in entries(before, prefix=b"/"))
+    new = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in live)
+    return _changes(old, new, "version < excluded.version")
 
 
 def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
     """Compare the keys in a database on disk, because their number is unbounded. `differs` is a condition in SQL."""
     # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
     # Nobody else can open it.
-    add = "INSERT INTO object (key, {0}, mark) VALUES (?, max(1, ?), ?)"
+    # Every key starts as changed. If both sides have it, `differs` decides, where `excluded` is the new side's row.
+    add = "INSERT INTO object (key, {0}, version) VALUES (?, max(1, ?), ?)"
     update = f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = {differs}"
     try:
         with contextlib.closing(sqlite3.connect("")) as database:
-            database.create_function("place", 1, _place, deterministic=True)
+            database.create_function("sort_key", 1, _sort_key, deterministic=True)
             database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
             database.execute(
-                "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, mark, changed DEFAULT 1)"
-                " WITHOUT ROWID"
+                "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, version,"
+                " changed DEFAULT 1) WITHOUT ROWID"
             )
             database.executemany(add.format("before"), old)
             database.executemany(add.format("after") + update, new)
-            changed = "SELECT key, before, after FROM object WHERE changed ORDER BY place(key), key"
+            changed = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
             for key, before, after in database.execute(changed):
                 yield Change(parse_key(key), before, after)
     except sqlite3.Error as err:
@@ -100,7 +103,8 @@ def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
         ) from err
 
 
-def _place(key: bytes) -> str:
+def _sort_key(key: bytes) -> str:
+    """Order keys by kind, namespace and name. The separator sorts before every printable character."""
     parsed = parse_key(key)
     return f"{parsed.kind}\1{parsed.namespace}\1{parsed.name}"
 
@@ -134,28 +138,30 @@ def parse_live(lines: Iterable[str]) -> Live:
     """Parse the output of `etcdctl get / --prefix --keys-only -w json`."""
     # Source: etcd 3.6 and 3.7 (`RangeResponse`): one line; keys in base64; the server leaves the values out.
     try:
-        answer = decoder(_RangeResponse).decode("".join(lines))
+        response = decoder(_RangeResponse).decode("".join(lines))
     except (msgspec.MsgspecError, UnicodeError) as err:
         raise FactUnreadable(
             f"cannot parse etcd's list of keys: {err}",
             remedy=f"check its health: {suggest.orchestrator('etcd status')}",
         ) from err
-    if answer.more:
+    if response.more:
         raise FactUnreadable(
-            f"etcd returned only the first {len(answer.kvs)} keys",
+            f"etcd returned only the first {len(response.kvs)} keys",
             remedy=f"take a new snapshot: {suggest.orchestrator('etcd backup')}\n"
             f"then compare the two: {suggest.orchestrator('etcd diff BEFORE last')}",
         )
-    return Live(answer.header.revision, answer.kvs)
+    return Live(response.header.revision, response.kvs)
 
 
 # ---- the summary of a restore ---------------------------------------------------------------------------------
 
 #: What happened to objects: deleted by the restore, brought back by it, or changed.
-LOST, BACK, DIFFERENT = "lost", "back", "different"
-_FATES = {"deleted": LOST, "created": BACK, "changed": DIFFERENT}
+LOST = "lost"
+BACK = "back"
+DIFFERENT = "different"
+_OUTCOME_OF_ACTION = {"deleted": LOST, "created": BACK, "changed": DIFFERENT}
 #: The number of names that are kept for each kind in each namespace.
-FIRST = 5
+_NAMES_PER_GROUP = 5
 #: The number of names that are kept for nodes and volumes, which are checked one by one.
 MAX_NAMES = 200
 #: Changes to these are routine, because kubelets and controllers keep writing them. Losing or regaining one is not.
@@ -163,7 +169,7 @@ _ALWAYS_CHANGING = frozenset({"Node", "Pod", "Endpoints", "EndpointSlice"})
 
 
 class ChangeGroup(msgspec.Struct, frozen=True, kw_only=True):
-    """Objects of one kind and namespace with the same fate."""
+    """Objects of one kind and namespace with the same outcome."""
 
     fate: str  # `LOST`, `BACK` or `DIFFERENT`
     kind: str
@@ -178,9 +184,9 @@ class RestoreDiff(msgspec.Struct, frozen=True, kw_only=True):
     before: str = ""  # the snapshot of the old state; "" without one
     before_revision: int = 0
     unknown: str = ""  # why the old state is not known; "" if it is
-    groups: tuple[ChangeGroup, ...] = ()  # sorted by fate, kind and namespace
+    groups: tuple[ChangeGroup, ...] = ()  # sorted by outcome, kind and namespace
     routine: int = 0  # the number of routine changes, which are in no group
-    #: Fate -> nodes that only one state has; `volumes`: the same for PersistentVolumes.
+    #: Outcome -> nodes that only one state has; `volumes`: the same for PersistentVolumes.
     nodes: dict[str, tuple[str, ...]] = {}
     volumes: dict[str, tuple[str, ...]] = {}
 
@@ -188,34 +194,51 @@ class RestoreDiff(msgspec.Struct, frozen=True, kw_only=True):
         return sum(group.objects for group in self.groups if group.fate == fate)
 
 
+class _GroupKey(NamedTuple):
+    outcome: str
+    kind: str
+    namespace: str
+
+
 def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreDiff:
     """Count the changes from the old state to the restored one."""
-    counts: dict[tuple[str, str, str], int] = {}
-    names: dict[tuple[str, str, str], list[str]] = {}
-    single: dict[str, dict[str, list[str]]] = {"Node": {}, "PersistentVolume": {}}
+    counts: dict[_GroupKey, int] = {}
+    names: dict[_GroupKey, list[str]] = {}
+    # Kind -> outcome -> names.
+    tracked_names: dict[str, dict[str, list[str]]] = {"Node": {}, "PersistentVolume": {}}
     routine = 0
     for change in changes:
-        kind, fate = change.key.kind, _FATES[change.action]
-        if change.routine or kind == "Lease" or (fate == DIFFERENT and kind in _ALWAYS_CHANGING):
+        kind = change.key.kind
+        outcome = _OUTCOME_OF_ACTION[change.action]
+        if change.routine or kind == "Lease" or (outcome == DIFFERENT and kind in _ALWAYS_CHANGING):
             routine += 1
             continue
-        group = (fate, kind, change.key.namespace)
+        group = _GroupKey(outcome, kind, change.key.namespace)
         counts[group] = counts.get(group, 0) + 1
-        if counts[group] <= FIRST:
+        if counts[group] <= _NAMES_PER_GROUP:
             names.setdefault(group, []).append(change.key.name)
-        if kind in single and fate != DIFFERENT and len(single[kind].setdefault(fate, [])) < MAX_NAMES:
-            single[kind][fate].append(change.key.name)
+        if kind in tracked_names and outcome != DIFFERENT:
+            tracked = tracked_names[kind].setdefault(outcome, [])
+            if len(tracked) < MAX_NAMES:
+                tracked.append(change.key.name)
     order = (LOST, BACK, DIFFERENT)
-    groups = sorted(counts, key=lambda g: (order.index(g[0]), g[1:]))
+    groups = sorted(counts, key=lambda group: (order.index(group.outcome), group.kind, group.namespace))
     return RestoreDiff(
         before=before,
         before_revision=revision,
         groups=tuple(
-            ChangeGroup(fate=g[0], kind=g[1], namespace=g[2], objects=counts[g], names=tuple(names[g])) for g in groups
+            ChangeGroup(
+                fate=group.outcome,
+                kind=group.kind,
+                namespace=group.namespace,
+                objects=counts[group],
+                names=tuple(names[group]),
+            )
+            for group in groups
         ),
         routine=routine,
-        nodes={fate: tuple(names) for fate, names in single["Node"].items()},
-        volumes={fate: tuple(names) for fate, names in single["PersistentVolume"].items()},
+        nodes={outcome: tuple(names) for outcome, names in tracked_names["Node"].items()},
+        volumes={outcome: tuple(names) for outcome, names in tracked_names["PersistentVolume"].items()},
     )
 
 

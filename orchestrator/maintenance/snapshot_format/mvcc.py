@@ -27,10 +27,21 @@ MAX_FIELDS = 64
 
 _REVISION_BYTES = 17
 _TOMBSTONE_BYTES = 18
-_PARTS = 256
-_GONE, _OTHER = 0, 1
-_KEY, _CHANGED, _VALUE = 0x0A, 0x18, 0x2A  # tags of mvccpb.KeyValue
-_NUMBER, _CONTENT, _FIXED = 0, 2, {1: 8, 5: 4}  # wire types of protobuf, and the lengths of the fixed ones
+_SEPARATOR = ord("_")
+_TOMBSTONE_MARK = ord("t")  # follows the revision of a record that deletes a key
+#: Hashes are split into this many arrays, so that only one of them at a time has to be expanded into a dict.
+_SHARDS = 256
+#: Reserved prefix IDs: for deleted keys, and for keys that are counted as `OTHER`.
+_DELETED_ID = 0
+_OTHER_ID = 1
+#: Tags of mvccpb.KeyValue.
+_KEY = 0x0A
+_MOD_REVISION = 0x18
+_VALUE = 0x2A
+#: Wire types of protobuf.
+_VARINT = 0
+_LENGTH_DELIMITED = 2
+_FIXED_LENGTHS = {1: 8, 5: 4}  # wire type -> length in bytes
 
 
 class KeyValue(msgspec.Struct, frozen=True, gc=False):
@@ -43,14 +54,15 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
 
 def main_revision(key: bytes) -> int:
     """Return the main part of a revision, which etcd writes as 8 bytes, `_` and 8 bytes of the sub part."""
-    if len(key) not in {_REVISION_BYTES, _TOMBSTONE_BYTES} or key[8] != 0x5F or key[0] > 0x7F or key[9] > 0x7F:
+    # Both parts are signed, so a first byte above 0x7F would make them negative.
+    if len(key) not in {_REVISION_BYTES, _TOMBSTONE_BYTES} or key[8] != _SEPARATOR or key[0] > 0x7F or key[9] > 0x7F:
         raise ValueError(f"{key[:32].hex()} is not a revision")
-    if len(key) == _TOMBSTONE_BYTES and key[17] != 0x74:
+    if len(key) == _TOMBSTONE_BYTES and key[17] != _TOMBSTONE_MARK:
         raise ValueError(f"{key.hex()} is a revision with an unknown mark")
     return int.from_bytes(key[:8], "big")
 
 
-def fields(body: bytes, at: int, stop: int) -> list[tuple[int, int, int]]:
+def fields(body: bytes, offset: int, stop: int) -> list[tuple[int, int, int]]:
     """Parse the fields of a protobuf message, without those of fixed length.
 
     Return for each field the tag (number and wire type), and where its content begins and ends; for a number its value,
@@ -58,46 +70,48 @@ def fields(body: bytes, at: int, stop: int) -> list[tuple[int, int, int]]:
     """
     parsed: list[tuple[int, int, int]] = []
     try:
-        while at < stop and len(parsed) <= MAX_FIELDS:
-            tag, at = _varint(body, at) if body[at] > 0x7F else (body[at], at + 1)
-            kind = tag & 7
-            if kind in _FIXED:
-                at += _FIXED[kind]
+        # Most varints have one byte. Reading those inline saves a function call for each field of each record.
+        while offset < stop and len(parsed) <= MAX_FIELDS:
+            tag, offset = _varint(body, offset) if body[offset] > 0x7F else (body[offset], offset + 1)
+            wire_type = tag & 7
+            if wire_type in _FIXED_LENGTHS:
+                offset += _FIXED_LENGTHS[wire_type]
                 continue
-            if kind not in {_NUMBER, _CONTENT}:
-                raise ValueError(f"a field of kind {kind}")
-            value, at = _varint(body, at) if body[at] > 0x7F else (body[at], at + 1)
-            if kind == _CONTENT:
-                parsed.append((tag, at, at + value))
-                at += value
+            if wire_type not in {_VARINT, _LENGTH_DELIMITED}:
+                raise ValueError(f"a field of kind {wire_type}")
+            value, offset = _varint(body, offset) if body[offset] > 0x7F else (body[offset], offset + 1)
+            if wire_type == _LENGTH_DELIMITED:
+                parsed.append((tag, offset, offset + value))
+                offset += value
             else:
                 parsed.append((tag, value, value))
     except IndexError:
-        at = stop + 1
-    if at > stop:
+        offset = stop + 1
+    if offset > stop:
         raise ValueError("a field that goes beyond its end")
     if len(parsed) > MAX_FIELDS:
         raise ValueError(f"more than {MAX_FIELDS} fields")
     return parsed
 
 
-def _varint(body: bytes, at: int) -> tuple[int, int]:
+def _varint(body: bytes, offset: int) -> tuple[int, int]:
+    """Return the variable-length integer at `offset`, and the offset after it."""
     value = shift = 0
     while True:
-        byte = body[at]
-        at += 1
+        byte = body[offset]
+        offset += 1
         value |= (byte & 0x7F) << shift
         if byte < 0x80:
-            return value & 0xFFFFFFFFFFFFFFFF, at
+            return value & 0xFFFFFFFFFFFFFFFF, offset
         shift += 7
         if shift > 63:
             raise ValueError("a number of more than ten bytes")
 
 
-def _key(body: bytes, at: int, stop: int) -> bytes:
+def _key(body: bytes, offset: int, stop: int) -> bytes:
     """Return the client's key in a record; b"" in the record that `--bump-revision` writes, which no client can see."""
     # Source: etcd `etcdutl/snapshot/v3_snapshot.go`, `unsafeBumpBucketsRevision`: an empty value.
-    for tag, start, end in fields(body, at, stop):
+    for tag, start, end in fields(body, offset, stop):
         if tag == _KEY:
             return body[start:end]
     return b""
@@ -112,12 +126,15 @@ class KeyCounter:
 
     def __init__(self) -> None:
         self.revision = 0
-        self._ids: dict[bytes, int] = {}
-        self._hashes = [array("q") for _ in range(_PARTS)]
-        self._kinds = [array("H") for _ in range(_PARTS)]
+        self._id_by_prefix: dict[bytes, int] = {}
+        self._hashes = [array("q") for _ in range(_SHARDS)]
+        self._prefix_ids = [array("H") for _ in range(_SHARDS)]
 
     def add(self, walk: Walk, leaf: Leaf) -> None:
-        hashes, kinds, ids, body = self._hashes, self._kinds, self._ids, leaf.body
+        hashes = self._hashes
+        prefix_ids = self._prefix_ids
+        id_by_prefix = self._id_by_prefix
+        body = leaf.body
         revision = b""
         for _, revision, start, stop in leaf.pairs:
             try:
@@ -127,32 +144,32 @@ class KeyCounter:
                 raise _damaged(walk, leaf, revision, err) from err
             if not key:
                 continue
-            mark = hash(key)
-            part = mark & (_PARTS - 1)
-            hashes[part].append(mark)
+            key_hash = hash(key)
+            shard = key_hash & (_SHARDS - 1)
+            hashes[shard].append(key_hash)
             if len(revision) == _TOMBSTONE_BYTES:
-                kinds[part].append(_GONE)
+                prefix_ids[shard].append(_DELETED_ID)
                 continue
             prefix = prefix_of(key)
-            kinds[part].append(ids.get(prefix) or self._id(prefix))
+            prefix_ids[shard].append(id_by_prefix.get(prefix) or self._assign_id(prefix))
 
     def prefixes(self) -> dict[str, int]:
         """Return the number of live keys under each prefix. Keys without a prefix are under `OTHER`."""
         totals: Counter[int] = Counter()
-        for hashes, kinds in zip(self._hashes, self._kinds, strict=True):
-            totals.update(dict(zip(hashes, kinds, strict=True)).values())  # the last record of a key stays
-        names = {number: prefix.decode(errors="backslashreplace") for prefix, number in self._ids.items()}
-        names[_OTHER] = OTHER
+        for hashes, prefix_ids in zip(self._hashes, self._prefix_ids, strict=True):
+            totals.update(dict(zip(hashes, prefix_ids, strict=True)).values())  # the last record of a key stays
+        names = {number: prefix.decode(errors="backslashreplace") for prefix, number in self._id_by_prefix.items()}
+        names[_OTHER_ID] = OTHER
         live: Counter[str] = Counter()
         for number, count in totals.items():
-            if number != _GONE:
+            if number != _DELETED_ID:
                 live[names[number]] += count
         return dict(sorted(live.items()))
 
-    def _id(self, prefix: bytes) -> int:
-        if not prefix or len(self._ids) >= MAX_PREFIXES:
-            return _OTHER
-        return self._ids.setdefault(prefix, len(self._ids) + _OTHER + 1)
+    def _assign_id(self, prefix: bytes) -> int:
+        if not prefix or len(self._id_by_prefix) >= MAX_PREFIXES:
+            return _OTHER_ID
+        return self._id_by_prefix.setdefault(prefix, len(self._id_by_prefix) + _OTHER_ID + 1)
 
 
 def prefix_of(key: bytes) -> bytes:
@@ -166,8 +183,8 @@ def prefix_of(key: bytes) -> bytes:
 
 def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
     """Mark the last record of each key that begins with `prefix`: return a byte for each record, 1 for these."""
-    hashes = [array("q") for _ in range(_PARTS)]
-    indexes = [array("I") for _ in range(_PARTS)]
+    hashes = [array("q") for _ in range(_SHARDS)]
+    indexes = [array("I") for _ in range(_SHARDS)]
     index = 0
     for leaf in walk.leaves(bucket):
         for _, revision, start, stop in leaf.pairs:
@@ -177,13 +194,13 @@ def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
             except ValueError as err:
                 raise _damaged(walk, leaf, revision, err) from err
             if key and key.startswith(prefix):
-                mark = hash(key)
-                hashes[mark & (_PARTS - 1)].append(mark)
-                indexes[mark & (_PARTS - 1)].append(index)
+                key_hash = hash(key)
+                hashes[key_hash & (_SHARDS - 1)].append(key_hash)
+                indexes[key_hash & (_SHARDS - 1)].append(index)
             index += 1
     last = bytearray(index)
-    for part in range(_PARTS):
-        for last_index in dict(zip(hashes[part], indexes[part], strict=True)).values():
+    for shard in range(_SHARDS):
+        for last_index in dict(zip(hashes[shard], indexes[shard], strict=True)).values():
             last[last_index] = 1
     return last
 
@@ -205,10 +222,12 @@ def live(walk: Walk, bucket: Bucket, last: bytearray) -> Iterator[KeyValue]:
             index += 1
 
 
-def _entry(body: bytes, at: int, stop: int) -> KeyValue:
-    spans = {tag: (start, end) for tag, start, end in fields(body, at, stop)}
-    key, value = (body[slice(*spans.get(tag, (0, 0)))] for tag in (_KEY, _VALUE))
-    return KeyValue(key, value, signed(spans.get(_CHANGED, (0, 0))[0]))
+def _entry(body: bytes, offset: int, stop: int) -> KeyValue:
+    spans = {tag: (start, end) for tag, start, end in fields(body, offset, stop)}
+    key_start, key_end = spans.get(_KEY, (0, 0))
+    value_start, value_end = spans.get(_VALUE, (0, 0))
+    mod_revision, _ = spans.get(_MOD_REVISION, (0, 0))
+    return KeyValue(body[key_start:key_end], body[value_start:value_end], signed(mod_revision))
 
 
 def signed(number: int) -> int:

@@ -24,6 +24,7 @@ from orchestrator.maintenance.snapshot_format import bbolt, mvcc
 from orchestrator.maintenance.snapshot_format.bbolt import Bucket, Source, Walk
 from orchestrator.maintenance.snapshot_format.mvcc import KeyValue
 
+#: The bucket `meta`: key -> the number of its page (for error messages), and its value.
 _Meta = Mapping[bytes, tuple[int, bytes]]
 
 TRAILER_BYTES = 32
@@ -35,7 +36,9 @@ MAX_ROW_BYTES = 1 << 16
 _CHUNK_BYTES = 1 << 20
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 _MEMBER_ID = re.compile(rb"[0-9a-f]{1,16}")
-_ALARM_MEMBER, _ALARM_KIND = 0x08, 0x10  # tags of etcdserverpb.AlarmMember
+# tags of etcdserverpb.AlarmMember
+_ALARM_MEMBER = 0x08
+_ALARM_KIND = 0x10
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,7 +85,7 @@ def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
     """
     with bbolt.open_source(file) as source:
         size_bytes = _database_bytes(source, trailer=trailer)
-        sha256 = _check_sum(source, size_bytes)
+        sha256 = _verify_checksum(source, size_bytes)
         walk = bbolt.Walk(source, size_bytes)
         buckets = _buckets(walk, source)
         counter = mvcc.KeyCounter()
@@ -91,10 +94,11 @@ def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
         meta = {key: (page, value) for page, key, value in _rows(walk, buckets.pop(b"meta"))}
         members = _members(walk, buckets.pop(b"members", None))
         alarms = _alarms(walk, buckets.pop(b"alarm", None))
+        # Counting the remaining buckets also checks all their pages.
         counts = {name: sum(len(leaf.pairs) for leaf in walk.leaves(bucket)) for name, bucket in buckets.items()}
-        finished, scheduled = (
-            _compacted_revision(walk, meta, key) for key in (b"finishedCompactRev", b"scheduledCompactRev")
-        )
+        finished = _compacted_revision(walk, meta, b"finishedCompactRev")
+        scheduled = _compacted_revision(walk, meta, b"scheduledCompactRev")
+        _, storage_version = meta.get(b"storageVersion", (0, b""))
         prefixes = counter.prefixes()
         return Snapshot(
             size_bytes=source.size_bytes,
@@ -104,9 +108,9 @@ def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
             compact_revision=max(finished, scheduled),  # etcd completes a scheduled compaction at its start
             keys=sum(prefixes.values()),
             prefixes=MappingProxyType(prefixes),
-            storage=meta.get(b"storageVersion", (0, b""))[1].decode(errors="backslashreplace"),
-            term=_number(walk, meta, b"term"),
-            consistent_index=_number(walk, meta, b"consistent_index"),
+            storage=storage_version.decode(errors="backslashreplace"),
+            term=_meta_number(walk, meta, b"term"),
+            consistent_index=_meta_number(walk, meta, b"consistent_index"),
             members=tuple(Peer(id=f"{m.id:x}", name=m.name, peer_urls=m.peer_urls) for m in members),
             alarms=alarms,
             leases=counts.get(b"lease", 0),
@@ -117,7 +121,7 @@ def is_intact(file: Path | BinaryIO) -> bool:
     """Compare the checksum of a snapshot only. `examine` also reads the contents."""
     with contextlib.suppress(SnapshotInvalid), bbolt.open_source(file) as source:
         size_bytes = _database_bytes(source, trailer=True)
-        _check_sum(source, size_bytes)
+        _verify_checksum(source, size_bytes)
         return size_bytes > 0
     return False
 
@@ -130,7 +134,8 @@ def entries(file: Path | BinaryIO, *, trailer: bool = True, prefix: bytes = b"")
     """
     with bbolt.open_source(file) as source:
         size_bytes = _database_bytes(source, trailer=trailer)
-        first, second = bbolt.Walk(source, size_bytes), bbolt.Walk(source, size_bytes)
+        first = bbolt.Walk(source, size_bytes)
+        second = bbolt.Walk(source, size_bytes)
         last = mvcc.last_records(first, _buckets(first, source)[b"key"], prefix)
         yield from mvcc.live(second, _buckets(second, source)[b"key"], last)
 
@@ -149,6 +154,7 @@ def read_membership_buckets(source: Source) -> tuple[tuple[Member, ...], frozens
 
 
 def _database_bytes(source: Source, *, trailer: bool) -> int:
+    """Return the file's size without the trailing SHA-256. Raise if the size contradicts `trailer`."""
     rest = source.size_bytes % SECTOR_BYTES
     if rest == (TRAILER_BYTES if trailer else 0):
         return source.size_bytes - rest
@@ -167,11 +173,11 @@ def _database_bytes(source: Source, *, trailer: bool) -> int:
     raise source.invalid(f"{size}, an invalid size for a snapshot: it is truncated, or has extra data at the end")
 
 
-def _check_sum(source: Source, size_bytes: int) -> str:
+def _verify_checksum(source: Source, size_bytes: int) -> str:
     """Compare the SHA-256 of the database with the one at the end. Return that of the whole file."""
     digest = hashlib.sha256()
-    for at in range(0, size_bytes, _CHUNK_BYTES):
-        digest.update(source.read(at, min(_CHUNK_BYTES, size_bytes - at)))
+    for offset in range(0, size_bytes, _CHUNK_BYTES):
+        digest.update(source.read(offset, min(_CHUNK_BYTES, size_bytes - offset)))
     trailer = source.read(size_bytes, source.size_bytes - size_bytes)
     if trailer and trailer != digest.digest():
         raise source.invalid(f"fails its checksum: SHA-256 {digest.hexdigest()}, expected {trailer.hex()}")
@@ -243,7 +249,7 @@ def _compacted_revision(walk: Walk, meta: _Meta, key: bytes) -> int:
         raise walk.invalid(page, f"has a damaged {key.decode()}: {err}") from err
 
 
-def _number(walk: Walk, meta: _Meta, key: bytes) -> int:
+def _meta_number(walk: Walk, meta: _Meta, key: bytes) -> int:
     page, value = meta.get(key, (0, bytes(8)))
     if len(value) != 8:
         raise walk.invalid(page, f"has {len(value)} bytes for {key.decode()} instead of 8")

@@ -124,7 +124,7 @@ def backup(
     """
     app = application(common, quiet=quiet)
     urls = backups.destinations(to or ())
-    wanted = BackupRequest(
+    request = BackupRequest(
         destinations=urls,
         recipients=tuple(recipient or ()),
         node=node.removeprefix("node/"),
@@ -143,8 +143,9 @@ def backup(
     def start() -> RunOutcome:
         nonlocal attempt
         began = app.clock.wall()
-        plan = backups.prepare(app, wanted, discard if quiet else say)
-        attempt = attempt and replace(attempt, node=plan.nodes()[0], began=began)
+        plan = backups.prepare(app, request, discard if quiet else say)
+        if attempt:
+            attempt = replace(attempt, node=plan.nodes()[0], began=began)
         return perform.run_plan(app, plan, metadata={runs.METRICS: str(attempt.path)} if attempt else {})
 
     try:
@@ -197,15 +198,18 @@ def listing(
     if age_s is not None and (why := monitoring.age_problem(catalogues, age_s, now)):
         raise BackupError(
             why,
-            remedy=f"take a snapshot: {suggest.orchestrator('etcd backup', *_as_destinations(source))}\n"
+            remedy=f"take a snapshot: {suggest.orchestrator('etcd backup', *_to_flags(source))}\n"
             f"look for failed backups: {suggest.orchestrator('runs')}",
         )
     if failed:
-        raise failed[0][1]
+        raise failed[0].error
 
 
-def _as_destinations(sources: list[str] | None) -> list[str]:
-    return [word for source in sources or () for word in ("--to", source)]
+def _to_flags(sources: list[str] | None) -> list[str]:
+    flags = []
+    for source in sources or ():
+        flags += ["--to", source]
+    return flags
 
 
 @command(
@@ -232,8 +236,8 @@ def verify(
     if deep:
         with open_verified(repository, snapshot) as verified:
             counted = contents.count_objects(verified.path, trailer=verified.trailer)
-        found = snapshots.contents_document(verified.where, verified.snapshot, counted)
-        show(common.output, found, snapshots.format_contents(found, wide=common.wide))
+        counts_document = snapshots.contents_document(verified.where, verified.snapshot, counted)
+        show(common.output, counts_document, snapshots.format_contents(counts_document, wide=common.wide))
         return
     result = verify_copies(repository, snapshot)
     for url, err in result.unrecorded:
@@ -273,14 +277,16 @@ def prune(
     """
     policy = retention.parse(keep)
     repository = _repository(source, common)
-    now, dry = repository.now(), dry_run is not DryRunChoice.NONE
+    now = repository.now()
+    is_dry_run = dry_run is not DryRunChoice.NONE
+    # `source` may also come from the environment or the settings, which does not limit the command to it.
     line = command_line.process.line
-    has_from = line is not None and any(word.partition("=")[0] == "--from" for word in line.words)
-    results = backups.prune(repository, policy, now, dry_run=dry, automatic=not has_from)
+    has_from = line is not None and any(arg.partition("=")[0] == "--from" for arg in line.words)
+    results = backups.prune(repository, policy, now, dry_run=is_dry_run, automatic=not has_from)
     text = "\n\n".join(
-        report.format_pruned(url, decisions, now, dry_run=dry, wide=common.wide) for url, decisions in results
+        report.format_pruned(url, decisions, now, dry_run=is_dry_run, wide=common.wide) for url, decisions in results
     )
-    show(common.output, report.pruned_document(results, dry_run=dry), text)
+    show(common.output, report.pruned_document(results, dry_run=is_dry_run), text)
 
 
 @command(
@@ -308,5 +314,5 @@ def pin(
         sys.stdout.write(f"{name} is {'pinned' if reason else 'no longer pinned'} at {url}\n")
 
 
-def _repository(source: list[str] | None, common: Common, **reading: Any) -> Repository:
-    return Repository(application(common, retry_timeout_s=RETRY_TIMEOUT_S), source or (), **reading)
+def _repository(source: list[str] | None, common: Common, **options: Any) -> Repository:
+    return Repository(application(common, retry_timeout_s=RETRY_TIMEOUT_S), source or (), **options)

@@ -34,8 +34,11 @@ OF_DESTINATION = (
     ("destination_last_success_timestamp_seconds", "success_at", "When a copy last reached the destination."),
 )
 #: Metrics of the last good snapshot, which a new success replaces as a group.
-_SNAPSHOT = ("size_bytes", "stored_size_bytes", "duration_seconds", "revision", "verified", "keys")
-_SUCCESS = re.compile(rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="((?:[^"\\\n]|\\.)*)"\}} ', re.MULTILINE)
+_SNAPSHOT_METRICS = ("size_bytes", "stored_size_bytes", "duration_seconds", "revision", "verified", "keys")
+#: The series of a cluster's last success. The group is the cluster's label, still escaped.
+_SUCCESS_SERIES = re.compile(
+    rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="((?:[^"\\\n]|\\.)*)"\}} ', re.MULTILINE
+)
 
 
 class CopyMetrics(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,9 +75,11 @@ def label(destination: str) -> str:
         head, slash, tail = destination.partition("/")
         return head.rpartition("@")[2] + slash + tail
     authority = re.split(r"[/?#]", rest, maxsplit=1)[0]
-    shown = rest if ":" in authority else authority
-    shown = shown.rpartition("@")[2] + rest[len(shown) :]
-    return scheme.rpartition("@")[2] + separator + re.split(r"[?#]", shown, maxsplit=1)[0]
+    # A colon may start a password, which may reach beyond what looks like the authority.
+    credentials_end = len(rest) if ":" in authority else len(authority)
+    without_credentials = rest[:credentials_end].rpartition("@")[2] + rest[credentials_end:]
+    without_query = re.split(r"[?#]", without_credentials, maxsplit=1)[0]
+    return scheme.rpartition("@")[2] + separator + without_query
 
 
 def render(backups: Metrics) -> str:
@@ -84,22 +89,22 @@ def render(backups: Metrics) -> str:
     duplicate series.
     """
     cluster = {"cluster": backups.cluster}
-    copies = [(cluster | {"destination": copy.destination}, copy) for copy in _by_label(backups.copies)]
+    copies = [(cluster | {"destination": copy.destination}, copy) for copy in _merge_by_label(backups.copies)]
     gauges = [gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in OF_CLUSTER]
     for name, field, text in OF_DESTINATION:
         gauges.append(gauge(PREFIX + name, text, [(labels, getattr(copy, field)) for labels, copy in copies]))
     return "".join(gauges)
 
 
-def _by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
+def _merge_by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
     by_label: dict[str, list[CopyMetrics]] = {}
     for copy in copies:
         by_label.setdefault(label(copy.destination), []).append(copy)
-    for name, same in sorted(by_label.items()):
-        oks = [copy.ok for copy in same if copy.ok is not None]
-        times = [copy.success_at for copy in same if copy.success_at is not None]
-        success_at = min(times) if len(times) == len(same) else None
-        yield CopyMetrics(destination=name, ok=all(oks) if oks else None, success_at=success_at)
+    for name, group in sorted(by_label.items()):
+        results = [copy.ok for copy in group if copy.ok is not None]
+        times = [copy.success_at for copy in group if copy.success_at is not None]
+        success_at = min(times) if len(times) == len(group) else None
+        yield CopyMetrics(destination=name, ok=all(results) if results else None, success_at=success_at)
 
 
 # ---- read and update the file -----------------------------------------------------------------------------------
@@ -107,10 +112,12 @@ def _by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
 
 def clusters_with_success(text: str) -> tuple[str, ...]:
     """Return the clusters for which the file records a successful backup."""
-    return tuple(
-        re.sub(r'\\(["\\n])', lambda escape: "\n" if escape[1] == "n" else escape[1], name)
-        for name in _SUCCESS.findall(text)
-    )
+    return tuple(_unescape(name) for name in _SUCCESS_SERIES.findall(text))
+
+
+def _unescape(label_value: str) -> str:
+    """Reverse `prometheus.escaped`."""
+    return re.sub(r'\\(["\\n])', lambda escape: "\n" if escape[1] == "n" else escape[1], label_value)
 
 
 def merge(previous: str, new: Metrics) -> str:
@@ -120,7 +127,7 @@ def merge(previous: str, new: Metrics) -> str:
     those that are unknown for the new one. Other clusters are kept, and so are destinations that are missing from
     `new`, so that a forgotten destination triggers an age alert. To drop them, delete the file.
     """
-    of_snapshot = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT]
+    of_snapshot = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT_METRICS]
     return prometheus.merge(previous, render(new), without=of_snapshot if new.attempt_ok else ())
 
 

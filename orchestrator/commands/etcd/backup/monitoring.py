@@ -11,12 +11,13 @@ from typing import Any, TypeVar
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine import journal, runs
-from orchestrator.errors import ApiError, BackupError, HostError, OrchestratorError, StoreError
-from orchestrator.maintenance.backup_store.catalogue import Catalogue
+from orchestrator.errors import OrchestratorError, StoreError
+from orchestrator.maintenance.backup_store.catalogue import Catalogue, all_copies
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backup_store.retention import format_age
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND
+from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
 from orchestrator.maintenance.backups.steps import CheckComplete, StoreSnapshot, known_problem
 from orchestrator.text import elapsed
 
@@ -39,7 +40,8 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     If the run cannot be resumed at all, the file stays as it is.
     """
     journalled = journal.read(runs.directory(runs.resolve(name)))
-    plan, path = journalled.plan, journalled.meta.get(runs.METRICS)
+    plan = journalled.plan
+    path = journalled.meta.get(runs.METRICS)
     if plan.kind != KIND or journalled.ended or not path:
         return resume_run(journalled.run)
     urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
@@ -60,21 +62,22 @@ def write_failure(app: Connection, attempt: Attempt, err: BaseException) -> None
     """Like `write_metrics`, for a backup that failed with `err`. If writing fails too, `err` gets a note."""
     try:
         write_metrics(app, attempt, err.run if isinstance(err, OrchestratorError) else "", failed=True)
-    except StoreError as also:
-        err.add_note(str(also))
+    except StoreError as write_error:
+        err.add_note(str(write_error))
 
 
 def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool = False) -> None:
     """Write the result of a backup into its metrics file, based on what the destinations contain."""
     stored: dict[str, Record] = {}
-    for url in attempt.destinations if run else ():
-        with contextlib.suppress(BackupError, HostError, ApiError):
-            stored[url] = backups.result_of_run(app, [url], run, attempt.node).record
-    whole = len(stored) == len(attempt.destinations) > 0
+    if run:  # empty if the backup failed before it started a run
+        for url in attempt.destinations:
+            with contextlib.suppress(*DESTINATION_ERRORS):
+                stored[url] = backups.result_of_run(app, [url], run, attempt.node).record
+    stored_everywhere = bool(stored) and len(stored) == len(attempt.destinations)
     now = app.clock.wall()
     record = next(iter(stored.values()), None)
     snapshot: dict[str, Any] = {}
-    if record and whole:
+    if record and stored_everywhere:
         snapshot = {
             "success_at": record.at,
             "size_bytes": record.size_bytes,
@@ -89,7 +92,7 @@ def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool =
     new = metrics.Metrics(
         cluster=record.cluster if record else _cluster_of(attempt.path, app),
         attempt_at=now,
-        attempt_ok=whole and not failed,
+        attempt_ok=stored_everywhere and not failed,
         copies=tuple(
             metrics.CopyMetrics(destination=url, ok=url in stored, success_at=stored[url].at if url in stored else None)
             for url in attempt.destinations
@@ -116,7 +119,7 @@ def _placeholder(app: Connection) -> str:
 def age_problem(catalogues: Sequence[Catalogue], age_s: float, now: float) -> str:
     """Return "" if a complete snapshot is newer than `age_s`, or else the problem."""
     # A time in the future comes from a wrong clock, and says nothing about the age.
-    times = (s.record.at for c in catalogues for s in c.snapshots if not s.wrong)
+    times = (copy.record.at for copy in all_copies(catalogues) if copy.is_complete)
     newest = max((at for at in times if at <= now), default=None)
     if newest is None:
         return "no complete snapshot found"

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from orchestrator import suggest
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.commands.etcd.contents.output import compaction
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot, all_copies
 from orchestrator.maintenance.backup_store.destinations.url import subdirectory
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backup_store.retention import RetentionResult
@@ -20,9 +21,9 @@ from orchestrator.output.text import ago, bullets, columns, count
 from orchestrator.text import size
 
 #: The number of characters of a CA's checksum in the table.
-_CA = 8
+_CA_CHARACTERS = 8
 #: The number of prefixes in the table.
-_PREFIXES = 12
+_MAX_PREFIXES = 12
 
 
 # ---- backup and list --------------------------------------------------------------------------------------------
@@ -96,11 +97,11 @@ class SnapshotList(Document):
 def format_backup(record: Record, copies: Sequence[StoredSnapshot], took: str) -> str:
     """Describe a new snapshot, ending with its files and the command that restores it."""
     kind = "encrypted" if record.encrypted else "not encrypted"
-    more = ", with a recovery set" if record.recovery else ""
+    recovery = ", with a recovery set" if record.recovery else ""
     lines = [
         f"Backed up etcd in {took}: revision {record.revision}, {count(record.keys, 'key')}, verified.",
         f"Name:    {record.name}",
-        f"Size:    {size(record.size_bytes)} ({size(record.data.size_bytes)} stored, {kind}{more})",
+        f"Size:    {size(record.size_bytes)} ({size(record.data.size_bytes)} stored, {kind}{recovery})",
         *(f"File:    {subdirectory(_url(copy), copy.record.data.file)}" for copy in copies),
         f"Restore: {_restore_command(copies[0])}",
     ]
@@ -125,55 +126,95 @@ def _restore_command(copy: StoredSnapshot) -> suggest.Suggestion:
     return suggest.orchestrator("etcd restore", *arguments)
 
 
-def _by_snapshot(catalogues: Sequence[Catalogue]) -> list[tuple[Record, dict[str, StoredSnapshot]]]:
-    """Return each snapshot once, newest first, with its copies by destination."""
-    snapshots: dict[tuple[str, str], tuple[Record, dict[str, StoredSnapshot]]] = {}
-    for copy in (s for catalogue in catalogues for s in catalogue.snapshots):
-        _, copies = snapshots.setdefault((copy.record.name, copy.record.sha256), (copy.record, {}))
-        copies[copy.url] = copy
-    return sorted(snapshots.values(), key=lambda snapshot: (-snapshot[0].at, snapshot[0].name))
+class _ListedSnapshot(NamedTuple):
+    record: Record
+    copies: dict[str, StoredSnapshot]  # by the URL of the destination
+
+
+def _by_snapshot(catalogues: Sequence[Catalogue]) -> list[_ListedSnapshot]:
+    """Return each snapshot once, newest first, with all its copies."""
+    snapshots: dict[tuple[str, str], _ListedSnapshot] = {}
+    for copy in all_copies(catalogues):
+        snapshot = snapshots.setdefault((copy.record.name, copy.record.sha256), _ListedSnapshot(copy.record, {}))
+        snapshot.copies[copy.url] = copy
+    return sorted(snapshots.values(), key=lambda snapshot: (-snapshot.record.at, snapshot.record.name))
 
 
 def format_list(
     catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float, *, wide: bool = False
 ) -> str:
+    """Format the result of `etcd list`. `failed` has the URL and the error of each unreadable destination."""
     snapshots = _by_snapshot(catalogues)
-    foreign = [(c.url, file) for c in catalogues for file in c.unrecorded]
-    urls = [url for _, copies in snapshots for url in copies] + [url for url, _ in foreign]
-    # The table has numbers in place of URLs, which would make it too wide.
+    if snapshots or any(catalogue.unrecorded for catalogue in catalogues):
+        lines = _snapshot_table(snapshots, catalogues, now, wide=wide)
+    elif catalogues:
+        lines = [f"No snapshots found in {', '.join(catalogue.url for catalogue in catalogues)}."]
+    else:
+        lines = ["No snapshots found."]
+    pinned = [f"{record.name}: {record.pin}" for record, _ in snapshots if record.pin]
+    if pinned:
+        lines += ["", "PINNED", *bullets(pinned)]
+    problems = _list_problems(snapshots, catalogues)
+    problems += [f"cannot read {url}: {why}" for url, why in failed]
+    if problems:
+        lines += ["", "ATTENTION", *bullets(problems)]
+    return "\n".join(lines)
+
+
+def _snapshot_table(
+    snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Catalogue], now: float, *, wide: bool
+) -> list[str]:
+    """Format the table. URLs would make it too wide, so it has numbers instead, which a legend explains."""
+    urls: list[str] = []
+    for snapshot in snapshots:
+        urls += snapshot.copies.keys()
+    urls += [catalogue.url for catalogue in catalogues if catalogue.unrecorded]
     numbers = {url: str(number) for number, url in enumerate(dict.fromkeys(urls), 1)}
-    rows = [(record.at, _row(record, copies, numbers, now)) for record, copies in snapshots]
-    rows += [(file.modified, _foreign_row(file, numbers[url], now)) for url, file in foreign]
-    newest_first = [row for _, row in sorted(rows, key=lambda row: -row[0])]
-    searched = f" in {', '.join(c.url for c in catalogues)}" if catalogues else ""
+
+    dated_rows = [(record.at, _row(record, copies, numbers, now)) for record, copies in snapshots]
+    for catalogue in catalogues:
+        dated_rows += [
+            (file.modified, _foreign_row(file, numbers[catalogue.url], now)) for file in catalogue.unrecorded
+        ]
+    dated_rows.sort(key=lambda dated_row: dated_row[0], reverse=True)
+
     optional = ["ETCD", "PIN", "VERIFIED", "DRILL", "ENCRYPTED", "REASON", "SIZE"]
     if len({record.ca_sha256 for record, _ in snapshots}) < 2:  # otherwise the CA distinguishes the clusters
         optional.insert(0, "CA")
-    lines = columns(_HEAD, newest_first, optional=optional, wide=wide) if rows else [f"No snapshots found{searched}."]
-    lines += ["", *(f"DEST {number}: {url}" for url, number in numbers.items())] if numbers else []
-    pinned = [f"{record.name}: {record.pin}" for record, _ in snapshots if record.pin]
-    lines += ["", "PINNED", *bullets(pinned)] if pinned else []
-    problems = [f"{s.url}: {s.wrong}" for _, copies in snapshots for s in copies.values() if s.wrong]
-    problems += [f"{r.name} failed its last drill: {r.drill.text}" for r, _ in snapshots if r.drill and not r.drill.ok]
-    problems += [f"invalid record {c.url}/{name}: {why}" for c in catalogues for name, why in c.unread]
-    known = {(url, file.name) for url, file in foreign}
-    strays = ((c.url, name) for c in catalogues for name in c.strays if (c.url, name) not in known)
-    problems += [f"{url}: {name} has no record" for url, name in strays]
-    problems += [f"cannot read {url}: {why}" for url, why in failed]
-    return "\n".join([*lines, *(["", "ATTENTION", *bullets(problems)] if problems else [])])
+    table = columns(_COLUMNS, [row for _, row in dated_rows], optional=optional, wide=wide)
+    legend = [f"DEST {number}: {url}" for url, number in numbers.items()]
+    return [*table, "", *legend]
 
 
-_HEAD = ("NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "ENCRYPTED", "PIN", "VERIFIED", "DRILL", "DEST")
+def _list_problems(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Catalogue]) -> list[str]:
+    """Describe damaged copies, failed drills, invalid records and files without a record, in that order."""
+    problems = []
+    for _, copies in snapshots:
+        problems += [f"{copy.url}: {copy.wrong}" for copy in copies.values() if not copy.is_complete]
+    for record, _ in snapshots:
+        if record.drill and not record.drill.ok:
+            problems.append(f"{record.name} failed its last drill: {record.drill.text}")
+    for catalogue in catalogues:
+        problems += [f"invalid record {catalogue.url}/{name}: {why}" for name, why in catalogue.unread]
+    for catalogue in catalogues:
+        in_table = {file.name for file in catalogue.unrecorded}
+        problems += [f"{catalogue.url}: {name} has no record" for name in catalogue.strays if name not in in_table]
+    return problems
+
+
+_COLUMNS = ("NAME", "AGE", "CA", "SIZE", "ETCD", "REASON", "ENCRYPTED", "PIN", "VERIFIED", "DRILL", "DEST")
 
 
 def _row(
     record: Record, copies: Mapping[str, StoredSnapshot], numbers: Mapping[str, str], now: float
 ) -> tuple[str, ...]:
-    drill = "-" if record.drill is None else f"{'ok' if record.drill.ok else 'FAILED'} {ago(now - record.drill.at)}"
+    drill = "-"
+    if record.drill:
+        drill = f"{'ok' if record.drill.ok else 'FAILED'} {ago(now - record.drill.at)}"
     return (
         record.name,
         ago(now - record.at),
-        record.ca_sha256[:_CA] or "-",
+        record.ca_sha256[:_CA_CHARACTERS] or "-",
         size(record.size_bytes),
         record.etcd,
         record.reason,
@@ -186,8 +227,15 @@ def _row(
 
 
 def _foreign_row(file: StoreEntry, number: str, now: float) -> tuple[str, ...]:
-    known = {"NAME": file.name, "AGE": ago(now - file.modified), "SIZE": size(file.size_bytes), "DEST": number}
-    return tuple((known | {"REASON": "not recorded"}).get(name, "-") for name in _HEAD)
+    """Return the row of a snapshot from another tool."""
+    cells = {
+        "NAME": file.name,
+        "AGE": ago(now - file.modified),
+        "SIZE": size(file.size_bytes),
+        "REASON": "not recorded",
+        "DEST": number,
+    }
+    return tuple(cells.get(column, "-") for column in _COLUMNS)
 
 
 def _verified_at(copies: Mapping[str, StoredSnapshot]) -> float:
@@ -196,18 +244,23 @@ def _verified_at(copies: Mapping[str, StoredSnapshot]) -> float:
 
 
 def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, str]], now: float) -> SnapshotList:
-    unread = [(f"{c.url}/{name}", why) for c in catalogues for name, why in c.unread]
+    unreadable = [UnreadableShape(url, why) for url, why in failed]
+    strays = []
+    unrecorded = []
+    for catalogue in catalogues:
+        unreadable += [UnreadableShape(f"{catalogue.url}/{name}", why) for name, why in catalogue.unread]
+        strays += [f"{catalogue.url}/{name}" for name in catalogue.strays]
+        unrecorded += [
+            UnrecordedShape(file.name, catalogue.url, file.size_bytes, iso(file.modified) or "")
+            for file in catalogue.unrecorded
+        ]
     return build(
         SnapshotList,
         read_at=iso(now) or "",
         snapshots=[_snapshot(record, copies) for record, copies in _by_snapshot(catalogues)],
-        unreadable=[UnreadableShape(where, why) for where, why in (*failed, *unread)],
-        strays=[f"{c.url}/{name}" for c in catalogues for name in c.strays],
-        unrecorded=[
-            UnrecordedShape(f.name, c.url, f.size_bytes, iso(f.modified) or "")
-            for c in catalogues
-            for f in c.unrecorded
-        ],
+        unreadable=unreadable,
+        strays=strays,
+        unrecorded=unrecorded,
     )
 
 
@@ -277,19 +330,27 @@ def format_verified(result: SnapshotVerified) -> str:
     ]
     lines += [f"  ALARM         {alarm}" for alarm in result.alarms]
     several = len(result.copies) > 1
-    lines += [f"  {'copy' if several else 'recovery set':12}  {_copy(c, several=several)}" for c in result.copies]
+    label = "copy" if several else "recovery set"
+    lines += [f"  {label:12}  {_describe_copy(copy, several=several)}" for copy in result.copies]
     largest = sorted(result.prefixes.items(), key=lambda prefix: (-prefix[1], prefix[0]))
-    lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(number)) for name, number in largest[:_PREFIXES]])]
-    if len(largest) > _PREFIXES:
-        lines.append(f"... and {len(largest) - _PREFIXES} more (-o json lists them all)")
+    lines += ["", *columns(("PREFIX", "KEYS"), [(name, str(number)) for name, number in largest[:_MAX_PREFIXES]])]
+    if len(largest) > _MAX_PREFIXES:
+        lines.append(f"... and {len(largest) - _MAX_PREFIXES} more (-o json lists them all)")
     return "\n".join(lines)
 
 
-def _copy(copy: Copy, *, several: bool) -> str:
+def _describe_copy(copy: Copy, *, several: bool) -> str:
     """Describe a copy. The only copy is already named in the first line, so only its recovery set is described."""
-    if copy.wrong or not copy.there:
-        return f"{copy.url}: {f'DAMAGED, {copy.wrong}' if copy.there else 'no copy there'}"
-    recovery = {None: "none", "": "complete"}.get(copy.recovery_set, f"UNUSABLE FOR A REBUILD, {copy.recovery_set}")
+    if not copy.there:
+        return f"{copy.url}: no copy there"
+    if copy.wrong:
+        return f"{copy.url}: DAMAGED, {copy.wrong}"
+    if copy.recovery_set is None:
+        recovery = "none"
+    elif copy.recovery_set:
+        recovery = f"UNUSABLE FOR A REBUILD, {copy.recovery_set}"
+    else:
+        recovery = "complete"
     return f"{copy.url}: intact; recovery set: {recovery}" if several else recovery
 
 
@@ -319,7 +380,7 @@ def format_pruned(
     """Format what the policy keeps and deletes at one destination."""
     if not results:
         return f"No snapshots found in {url}."
-    deleted = sum(not result.keep for result in results)
+    deleted = len([result for result in results if not result.keep])
     summary = f"{'Would delete' if dry_run else 'Deleted'} {deleted} of {count(len(results), 'snapshot')} in {url}"
     rows = [
         (result.record.name, ago(now - result.record.at), "keep" if result.keep else "delete", "; ".join(result.rules))
@@ -329,12 +390,13 @@ def format_pruned(
 
 
 def pruned_document(results: Sequence[tuple[str, Sequence[RetentionResult]]], *, dry_run: bool) -> SnapshotsPruned:
-    return build(
-        SnapshotsPruned,
-        dry_run=dry_run,
-        snapshots=[
-            JudgedShape(url, j.record.name, iso(j.record.at) or "", j.keep, list(j.rules))
-            for url, decisions in results
-            for j in decisions
-        ],
-    )
+    snapshots = []
+    for url, decisions in results:
+        for decision in decisions:
+            record = decision.record
+            snapshots.append(
+                JudgedShape(
+                    where=url, name=record.name, at=iso(record.at) or "", keep=decision.keep, rules=list(decision.rules)
+                )
+            )
+    return build(SnapshotsPruned, dry_run=dry_run, snapshots=snapshots)

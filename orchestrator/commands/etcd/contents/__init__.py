@@ -1,1 +1,1 @@
-"""`etcd ls` and `etcd diff`."""
+"""`etcd diff`, and the output of `etcd verify --deep`."""

@@ -66,27 +66,30 @@ def diff(
         )
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
     repository = Repository(app, source or (), identities=identity or ())
-    most = None if everything or not common.output.for_people else report.MAX_ROWS
-    wanted = report.ChangeFilter(namespace, kind, everything, most)
+    max_changes = None if everything or not common.output.for_people else report.MAX_ROWS
+    change_filter = report.ChangeFilter(namespace, kind, routine=everything, max_changes=max_changes)
     with contextlib.ExitStack() as stack:
-        one = stack.enter_context(open_verified(repository, before))
+        older = stack.enter_context(open_verified(repository, before))
         if live:
-            keys, second, notes = _read_live(app, repository, one)
-            changes = differ.compare_live(one.path, keys.keys)
+            live_etcd, after_side, notes = _read_live(app, repository, older)
+            changes = differ.compare_live(older.path, live_etcd.keys)
         else:
-            two = stack.enter_context(open_verified(repository, after))
-            second, notes = report.Side(where=two.where, revision=two.snapshot.revision), _cluster_notes(one, two)
-            changes = differ.compare(one.path, two.path)
-        first = report.Side(where=one.where, revision=one.snapshot.revision)
-        document = report.diff_document(first, second, changes, wanted, notes)
+            newer = stack.enter_context(open_verified(repository, after))
+            after_side = report.Side(where=newer.where, revision=newer.snapshot.revision)
+            notes = _cluster_notes(older, newer)
+            changes = differ.compare(older.path, newer.path)
+        before_side = report.Side(where=older.where, revision=older.snapshot.revision)
+        document = report.diff_document(before_side, after_side, changes, change_filter, notes)
     show(common.output, document, report.format_diff(document, wide=common.wide), verbatim=True)
 
 
-def _cluster_notes(first: VerifiedSnapshot, second: VerifiedSnapshot) -> tuple[str, ...]:
-    one, two = first.record, second.record
-    if one is None or two is None or one.ca_sha256 == two.ca_sha256:
+def _cluster_notes(before: VerifiedSnapshot, after: VerifiedSnapshot) -> tuple[str, ...]:
+    """Return a warning if the two snapshots come from different clusters."""
+    old = before.record
+    new = after.record
+    if old is None or new is None or old.ca_sha256 == new.ca_sha256:
         return ()
-    return (f"{one.name} is from cluster {one.cluster}, but {two.name} is from a different cluster, {two.cluster}",)
+    return (f"{old.name} is from cluster {old.cluster}, but {new.name} is from a different cluster, {new.cluster}",)
 
 
 def _read_live(
@@ -94,11 +97,12 @@ def _read_live(
 ) -> tuple[Live, report.Side, tuple[str, ...]]:
     """Read the keys of a healthy member, and return warnings if it may not be comparable with the snapshot."""
     etcd = read_status(app, repository, (), say)
-    node = healthy(etcd)
-    answer = app.reader.ask(node, queries.ETCD_KEYS)
-    live = differ.parse_live(section.text for section in sections(answer).get("keys", ()))
+    node = healthy_node(etcd)
+    output = app.reader.ask(node, queries.ETCD_KEYS)
+    live = differ.parse_live(section.text for section in sections(output).get("keys", ()))
     notes = []
-    record, ca_sha256 = snapshot.record, etcd.hosts[node].ca_sha256
+    record = snapshot.record
+    ca_sha256 = etcd.hosts[node].ca_sha256
     if record and ca_sha256 and record.ca_sha256 != ca_sha256:
         notes.append(f"{record.name} is from a different cluster, {record.cluster}")
     if live.revision < snapshot.snapshot.revision:
@@ -110,7 +114,7 @@ def _read_live(
     return live, report.Side(where=where, live=True, revision=live.revision), tuple(notes)
 
 
-def healthy(etcd: Etcd) -> str:
+def healthy_node(etcd: Etcd) -> str:
     """Return the node of a healthy member, a follower if possible."""
     if nodes := readable_nodes(etcd, lambda problem: not problem):
         return nodes[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -108,25 +109,24 @@ def _encrypted(kind: Kind) -> str:
 
 
 def _namespaces(namespaces: Mapping[str, int]) -> str:
-    most = sorted(((name, number) for name, number in namespaces.items() if name), key=lambda e: (-e[1], e[0]))
-    return names([f"{name} {number}" for name, number in most], 3) or "-"
+    """Format the three namespaces with the most objects."""
+    largest_first = sorted(namespaces, key=lambda name: (-namespaces[name], name))
+    return names([f"{name} {namespaces[name]}" for name in largest_first if name], 3) or "-"
 
 
 def _encryption(result: SnapshotContents) -> list[str]:
     """Format the encryption at rest, with a warning if only some Secrets are encrypted."""
     if not result.encryption:
         return ["  encrypted     nothing: anyone with this file can read every Secret"]
-    return [
-        *(
-            f"  encrypted     {count(e.objects, 'value')} by {e.provider} {e.version}, key {e.key}"
-            for e in result.encryption
-        ),
-        *(
-            f"  ATTENTION     {kind.objects - kind.encrypted} of {count(kind.objects, 'Secret')} not encrypted"
-            for kind in result.kinds
-            if kind.kind == "Secret" and kind.encrypted < kind.objects
-        ),
-    ]
+    lines = []
+    for cipher in result.encryption:
+        values = count(cipher.objects, "value")
+        lines.append(f"  encrypted     {values} by {cipher.provider} {cipher.version}, key {cipher.key}")
+    for kind in result.kinds:
+        unencrypted = kind.objects - kind.encrypted
+        if kind.kind == "Secret" and unencrypted > 0:
+            lines.append(f"  ATTENTION     {unencrypted} of {count(kind.objects, 'Secret')} not encrypted")
+    return lines
 
 
 # ---- changes --------------------------------------------------------------------------------------------------
@@ -182,7 +182,7 @@ class ChangeFilter:
     namespace: str = ""  # "" for any
     kind: str = ""  # `Pod`, `pods` or `widgets.example.com`, in any case; "" for any
     routine: bool = False  # show routine changes, too
-    most: int | None = MAX_ROWS  # the most changes in the list; None for all
+    max_changes: int | None = MAX_ROWS  # how many changes to list; None for all
 
     def matches(self, key: Key) -> bool:
         kinds = {name.lower() for name in (key.kind, key.resource, f"{key.resource}.{key.group}")}
@@ -190,36 +190,64 @@ class ChangeFilter:
 
 
 def diff_document(
-    before: Side, after: Side, changes: Iterable[Change], wanted: ChangeFilter, notes: Sequence[str] = ()
+    before: Side, after: Side, changes: Iterable[Change], change_filter: ChangeFilter, notes: Sequence[str] = ()
 ) -> SnapshotDiff:
     """Count the changes, and build the result of `etcd diff`. Only the listed changes are kept in memory."""
-    diff = SnapshotDiff(API_VERSION, "SnapshotDiff", before, after, 0, 0, 0, 0, list(notes), [], [])
-    kinds: dict[str, KindChangesShape] = {}
+    counts_by_kind: dict[str, Counter[str]] = defaultdict(Counter)
+    listed: list[ChangeShape] = []
+    routine = 0
     for change in changes:
-        key, action = change.key, change.action
-        if not wanted.matches(key):
+        if not change_filter.matches(change.key):
             continue
-        if change.routine and not wanted.routine:
-            diff.routine += 1
+        if change.routine and not change_filter.routine:
+            routine += 1
             continue
-        for counts in (diff, kinds.setdefault(key.kind, KindChangesShape(key.kind))):
-            setattr(counts, action, getattr(counts, action) + 1)
-        if wanted.most is None or len(diff.changes) < wanted.most:
-            revisions = change.before or None, change.after or None
-            shape = ChangeShape(action, key.kind, key.group, key.resource, key.namespace or None, key.name, *revisions)
-            diff.changes.append(shape)
-    diff.kinds = list(kinds.values())
-    return diff
+        counts_by_kind[change.key.kind][change.action] += 1
+        if change_filter.max_changes is None or len(listed) < change_filter.max_changes:
+            listed.append(_change_shape(change))
+    kinds = [
+        KindChangesShape(kind, created=counts["created"], deleted=counts["deleted"], changed=counts["changed"])
+        for kind, counts in counts_by_kind.items()
+    ]
+    return SnapshotDiff(
+        API_VERSION,
+        "SnapshotDiff",
+        before=before,
+        after=after,
+        created=sum(kind.created for kind in kinds),
+        deleted=sum(kind.deleted for kind in kinds),
+        changed=sum(kind.changed for kind in kinds),
+        routine=routine,
+        notes=list(notes),
+        kinds=kinds,
+        changes=listed,
+    )
+
+
+def _change_shape(change: Change) -> ChangeShape:
+    key = change.key
+    return ChangeShape(
+        change=change.action,
+        kind=key.kind,
+        group=key.group,
+        resource=key.resource,
+        namespace=key.namespace or None,
+        name=key.name,
+        before_revision=change.before or None,
+        after_revision=change.after or None,
+    )
 
 
 def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
     lines = [
-        f"{name:6}  {s.where}, revision {s.revision}" for name, s in (("before", diff.before), ("after", diff.after))
+        f"before  {diff.before.where}, revision {diff.before.revision}",
+        f"after   {diff.after.where}, revision {diff.after.revision}",
     ]
-    lines += ["", "ATTENTION", *bullets(diff.notes)] if diff.notes else []
+    if diff.notes:
+        lines += ["", "ATTENTION", *bullets(diff.notes)]
     if diff.kinds:
         lines += ["", f"{diff.created} created, {diff.deleted} deleted, {diff.changed} changed"]
-        kinds = [(k.kind, *(str(n or "-") for n in (k.created, k.deleted, k.changed))) for k in diff.kinds]
+        kinds = [(k.kind, str(k.created or "-"), str(k.deleted or "-"), str(k.changed or "-")) for k in diff.kinds]
         lines += ["", *columns(("KIND", "CREATED", "DELETED", "CHANGED"), kinds)]
         rows = [
             (c.change, c.kind, c.namespace or "-", c.name, f"{c.before_revision or '-'} -> {c.after_revision or '-'}")
@@ -229,8 +257,9 @@ def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
             "",
             *columns(("CHANGE", "KIND", "NAMESPACE", "NAME", "REVISION"), rows, optional=("REVISION",), wide=wide),
         ]
-        if more := diff.created + diff.deleted + diff.changed - len(diff.changes):
-            lines.append(f"... and {more} more (--all shows them)")
+        unlisted = diff.created + diff.deleted + diff.changed - len(diff.changes)
+        if unlisted:
+            lines.append(f"... and {unlisted} more (--all shows them)")
     else:
         lines += ["", "No differences."]
     if diff.routine:

@@ -37,7 +37,7 @@ from orchestrator.maintenance.exports.write_objects import open_new_export, writ
 from orchestrator.output import manifests
 
 
-class Form(StrEnum):
+class OutputFormat(StrEnum):
     YAML = "yaml"
     JSON = "json"
 
@@ -127,7 +127,9 @@ def extract(
     encryption: Encryption = None,
     trailer: Trailer = True,
     quiet: Quiet = False,
-    output: Annotated[Form, typer.Option("--output", "-o", metavar="FORMAT", help="yaml or json.")] = Form.YAML,
+    output: Annotated[
+        OutputFormat, typer.Option("--output", "-o", metavar="FORMAT", help="yaml or json.")
+    ] = OutputFormat.YAML,
     *,
     common: Common,
 ) -> None:  # fmt: skip
@@ -136,18 +138,22 @@ def extract(
     The command starts a temporary etcd and API server from the snapshot, and removes them afterwards. They are isolated
     from everything except KMS plugins. The cluster is not changed.
     """
-    target = Path(kind) if namespace and not name and ("/" in kind or kind.endswith(ARCHIVE)) else None
-    if target and output is Form.JSON:
+    is_export_path = "/" in kind or kind.endswith(ARCHIVE)  # the argument is either a kind or a path
+    target = Path(kind) if namespace and not name and is_export_path else None
+    if target and output is OutputFormat.JSON:
         raise BadUsage(
             "--output json cannot be used with a directory: the files are always YAML", remedy="omit --output"
         )
     writer = open_new_export(target) if target else None
-    wanted = parse_reference("" if target else kind, name, namespace)
+    reference = parse_reference("" if target else kind, name, namespace)
     location = server_location(node, programs, encryption, here=here)
-    app, log = application(common, quiet=quiet), discard if quiet else say
+    app = application(common, quiet=quiet)
+    log = discard if quiet else say
     repository = Repository(app, source or (), identities=identity or (), trailer=trailer)
-    whole = not clean or target is not None
-    extracted = extracts.extract(app, repository, snapshot, wanted, location, log, whole=whole)
+    keep_server_fields = not clean or target is not None
+    extracted = extracts.extract(
+        app, repository, snapshot, reference, location, log, keep_server_fields=keep_server_fields
+    )
     for note in extracted.notes:
         log(f"note: {note}")
     if writer:
@@ -162,16 +168,17 @@ def extract(
             )
         log(f"wrote {count} objects to {target}, including Secret values")
         return
-    write((manifests.all_as_json if output is Form.JSON else manifests.all_as_yaml)(extracted.manifests))
+    serialize = manifests.all_as_json if output is OutputFormat.JSON else manifests.all_as_yaml
+    write(serialize(extracted.manifests))
 
 
 def server_location(
-    node: str, programs: Sequence[Path] | None, encryption: Path | None, *, here: bool
+    node: str, binary_dirs: Sequence[Path] | None, encryption: Path | None, *, here: bool
 ) -> ServerLocation:
     """Return the location of the temporary server. Refuse options that contradict each other."""
     if here and node:
         raise BadUsage("--here and --via cannot be combined", remedy="use only one of them")
-    if programs and not here:
+    if binary_dirs and not here:
         raise BadUsage("--binaries requires --here", remedy="add --here, or omit --binaries")
-    directories = tuple(directory.absolute() for directory in programs or ())
-    return ServerLocation(node.removeprefix("node/"), here=here, programs=directories, encryption=encryption)
+    directories = tuple(directory.absolute() for directory in binary_dirs or ())
+    return ServerLocation(node.removeprefix("node/"), here=here, binary_dirs=directories, encryption=encryption)

@@ -50,35 +50,39 @@ def drill(
         location = server.resolve_location(app, location, copy, say)
         what = ", with a temporary API server" if api_server else ""
         say(f"restoring it into a temporary etcd on {location.where}{what}")
-        result = (_with_api_server if api_server else compare_keys)(location.connect(app), copy, location)
+        test_restore = _with_api_server if api_server else compare_keys
+        result = test_restore(location.connect(app), copy, location)
     if copy.stored is None:
         return replace(result, snapshot=name)
     record = copy.stored.record
     outcome = Drill(at=repository.now(), ok=result.ok, where=result.where, text=summary(result))
-    for url, err in repository.rewrite(record, drill=outcome)[1]:
+    _, failures = repository.rewrite(record, drill=outcome)
+    for url, err in failures:
         say(f"cannot save the result in the record at {url}: {err}")
     if metrics_file:
-        found = metrics.Metrics(cluster=record.cluster, drill_at=outcome.at, drill_ok=outcome.ok)
-        metrics.update(metrics_file, found)
+        drill_metrics = metrics.Metrics(cluster=record.cluster, drill_at=outcome.at, drill_ok=outcome.ok)
+        metrics.update(metrics_file, drill_metrics)
     return replace(result, snapshot=record.name)
 
 
 def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:
-    copy = VerifiedSnapshot(path, str(path), expected, None, trailer=trailer)
+    """Restore a local file into a temporary etcd on a node. Raise BackupError if the result differs from it."""
+    copy = VerifiedSnapshot(path, str(path), expected, record=None, trailer=trailer)
     check(compare_keys(app.host(node), copy, server.ServerLocation(node)))
 
 
 def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
     lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.definitions(copy)]
-    answer = server.run_on_temporary_server(host, copy, location, _READ_OBJECTS, expected_keys(copy.snapshot), lines)
-    result = results.compare(copy.path.name, location.node, answer, copy.snapshot, copy.record)
+    output = server.run_on_temporary_server(host, copy, location, _READ_OBJECTS, expected_keys(copy.snapshot), lines)
+    result = results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
     if not result.wrong:
-        results.check_decryption(sections(answer), location.where)
-    return results.add_api_server(result, answer, kinds)
+        results.check_decryption(sections(output), location.where)
+    return results.add_api_server(result, output, kinds)
 
 
 def check(result: DrillResult) -> None:
+    """Raise BackupError if the drill failed."""
     if result.wrong:
         hint = "this snapshot may not be restorable: take a new one, and run the drill again"
         if results.only_encrypted(result):

@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
 from orchestrator.kube.manifests import applicable, created_again, in_order
 from orchestrator.maintenance.backups.drill import temporary_server as server
-from orchestrator.maintenance.backups.drill.results import KEYS, check_decryption, check_programs, describe_failure
+from orchestrator.maintenance.backups.drill.results import KEYS, check_decryption, describe_failure, require_binaries
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
 from orchestrator.maintenance.snapshot_format.contents import ROOT, Key, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
@@ -39,11 +39,11 @@ def extract(
     location: server.ServerLocation,
     say: Callable[[str], None],
     *,
-    whole: bool = False,
+    keep_server_fields: bool = False,
 ) -> Extracted:
     """Read one object from a snapshot, or all objects in a namespace that no controller recreates.
 
-    With `whole`, the fields that the server wrote are kept.
+    With `keep_server_fields`, the fields that the server wrote are kept.
     """
     say("reading the snapshot")
     with open_verified(repository, name) as copy:
@@ -55,27 +55,34 @@ def extract(
         location = server.resolve_location(app, location, copy, say)
         say(f"starting a temporary API server on {location.where}")
         job = _GET_OBJECT if wanted.name else _GET_NAMESPACE
-        words = (wanted.kind, wanted.namespace or NO_NAMESPACE, *([wanted.name] if wanted.name else []))
-        answer = server.run_on_temporary_server(
-            location.connect(app), copy, location, job, words, server.definitions(copy)
+        arguments = [wanted.kind, wanted.namespace or NO_NAMESPACE]
+        if wanted.name:
+            arguments.append(wanted.name)
+        output = server.run_on_temporary_server(
+            location.connect(app), copy, location, job, arguments, server.definitions(copy)
         )
         if not wanted.name:
-            found = parse_namespace(answer, wanted, location.where)
-            return found if whole else _clean_namespace(found)
-        stored = parse_object(answer, wanted, location.where)
+            extracted = parse_namespace(output, wanted, location.where)
+            return extracted if keep_server_fields else _clean_namespace(extracted)
+        stored = parse_object(output, wanted, location.where)
         if isinstance(stored, ObjectRef):
             raise _not_found(copy, stored, _find_similar(copy, stored))
-    if whole:
+    if keep_server_fields:
         return Extracted((stored,))
     clean = applicable(stored)
     return Extracted((clean.manifest,), clean.notes)
 
 
-def _clean_namespace(found: Extracted) -> Extracted:
-    kept = [stored for stored in found.manifests if not created_again(stored)]
-    clean = [(stored, applicable(stored)) for stored in in_order(kept)]
-    notes = [f"{stored['kind']} {stored['metadata']['name']}: {note}" for stored, made in clean for note in made.notes]
-    return Extracted(tuple(made.manifest for _, made in clean), (*notes, *found.notes))
+def _clean_namespace(extracted: Extracted) -> Extracted:
+    """Drop the objects that controllers recreate, and prepare the others for `kubectl apply`."""
+    needed = [stored for stored in extracted.manifests if not created_again(stored)]
+    manifests = []
+    notes = []
+    for stored in in_order(needed):
+        clean = applicable(stored)
+        manifests.append(clean.manifest)
+        notes += [f"{stored['kind']} {stored['metadata']['name']}: {note}" for note in clean.notes]
+    return Extracted(tuple(manifests), (*notes, *extracted.notes))
 
 
 def _check_namespace(copy: VerifiedSnapshot, namespace: str) -> None:
@@ -97,12 +104,12 @@ def _not_found(copy: VerifiedSnapshot, wanted: ObjectRef, similar: SimilarObject
     )
 
 
-# ---- objects and answers --------------------------------------------------------------------------------------
+# ---- references and output ------------------------------------------------------------------------------------
 
 #: The number of similar objects in an error.
 _MAX_SUGGESTIONS = 5
 #: The number of names that are compared with a misspelled name.
-_COMPARED = 20_000
+_MAX_COMPARED_NAMES = 20_000
 _KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
 _NAME = re.compile(r"[^/%\s,]{1,253}")
 _NOT_FOUND = re.compile(r'\(NotFound\): (\S+) "([^"]*)" not found')
@@ -130,13 +137,15 @@ def parse_reference(kind: str, path: str, namespace: str = "") -> ObjectRef:
         return ObjectRef(kind, namespace, "")
     if namespace and "/" in path:
         raise BadUsage(f"--namespace={namespace} and {path} both specify a namespace", remedy="use only one of them")
-    within, slash, name = (f"{namespace}/{path}" if namespace else path).rpartition("/")
-    if not _KIND.fullmatch(kind) or not _NAME.fullmatch(name) or bool(slash) != bool(_NAME.fullmatch(within)):
+    full_path = f"{namespace}/{path}" if namespace else path
+    object_namespace, slash, name = full_path.rpartition("/")
+    has_invalid_namespace = slash and not _NAME.fullmatch(object_namespace)
+    if not _KIND.fullmatch(kind) or not _NAME.fullmatch(name) or has_invalid_namespace:
         raise BadUsage(
             f"invalid object {f'{kind} {path}'!r}",
             remedy="pass KIND NAMESPACE/NAME, such as `deployment shop/web`, or KIND NAME if cluster-scoped",
         )
-    return ObjectRef(kind, within, name)
+    return ObjectRef(kind, object_namespace, name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,36 +163,61 @@ class SimilarObjects:
         return "no similar names found"
 
 
+@dataclass(slots=True)
+class _Candidates:
+    """Objects that the user may have meant, as `ObjectRef.text`."""
+
+    same_name: list[str] = field(default_factory=list)
+    same_namespace: dict[str, str] = field(default_factory=dict)  # by name
+
+
 def find_similar(keys: Iterable[Key], wanted: ObjectRef) -> SimilarObjects:
     """Find objects that are similar to a reference: of the same kind, unless the keys do not have this kind."""
     exists = False
-    same: dict[bool, list[str]] = {True: [], False: []}
-    others: dict[bool, dict[str, str]] = {True: {}, False: {}}
+    same_kind = _Candidates()
+    other_kinds = _Candidates()
     for key in keys:
-        same_kind = has_kind(key, wanted.kind)
+        candidates = same_kind if has_kind(key, wanted.kind) else other_kinds
         text = ObjectRef(key.kind, key.namespace, key.name).text
         if key.name == wanted.name:
             exists = exists or key.namespace == wanted.namespace
-            if len(same[same_kind]) < _MAX_SUGGESTIONS:
-                same[same_kind].append(text)
-        elif key.namespace == wanted.namespace and len(others[same_kind]) < _COMPARED:
-            others[same_kind].setdefault(key.name, text)
-    known = bool(same[True] or others[True])
-    close = difflib.get_close_matches(wanted.name, others[known], _MAX_SUGGESTIONS)
-    return SimilarObjects(exists, tuple(same[known] or same[False]), tuple(others[known][name] for name in close))
+            if len(candidates.same_name) < _MAX_SUGGESTIONS:
+                candidates.same_name.append(text)
+        elif key.namespace == wanted.namespace and len(candidates.same_namespace) < _MAX_COMPARED_NAMES:
+            candidates.same_namespace.setdefault(key.name, text)
+    best = same_kind if same_kind.same_name or same_kind.same_namespace else other_kinds
+    close_names = difflib.get_close_matches(wanted.name, best.same_namespace, _MAX_SUGGESTIONS)
+    return SimilarObjects(
+        exists,
+        same=tuple(same_kind.same_name or other_kinds.same_name),
+        near=tuple(best.same_namespace[name] for name in close_names),
+    )
 
 
 def has_kind(key: Key, kind: str) -> bool:
     """Whether an object has this kind. Short names such as `deploy` are not known."""
-    first, _, rest = kind.lower().partition(".")
+    name, _, qualifier = kind.lower().partition(".")  # the qualifier is GROUP or VERSION.GROUP
     known = {key.kind.lower(), key.resource, key.kind.lower().partition(".")[0]}
-    return first in known and (not rest or rest == key.group or rest.partition(".")[2] == key.group)
+    return name in known and (not qualifier or qualifier == key.group or qualifier.partition(".")[2] == key.group)
 
 
-def parse_object(answer: str, wanted: ObjectRef, where: str) -> dict[str, Any] | ObjectRef:
+def _unknown_kind(kind: str, api_resources: str) -> BadUsage:
+    """Return the error for a kind that is not served, with suggestions from the output of `kubectl api-resources`."""
+    resources = [line.split()[0] for line in api_resources.splitlines()]
+    similar = [resource for resource in resources if resource.startswith(kind.lower())]
+    if not similar:
+        similar = difflib.get_close_matches(kind.lower(), resources, _MAX_SUGGESTIONS)
+    if similar:
+        remedy = f"use one of: {', '.join(similar[:_MAX_SUGGESTIONS])}"
+    else:
+        remedy = f"to list all kinds: {suggest.orchestrator('etcd verify SNAPSHOT --deep')}"
+    return BadUsage(f"the snapshot has no kind {kind!r}", remedy=remedy)
+
+
+def parse_object(output: str, wanted: ObjectRef, where: str) -> dict[str, Any] | ObjectRef:
     """Parse the output of `get_object.sh`: the object, or a reference with the server's name of the missing kind."""
-    parts = sections(answer)
-    check_programs(parts, where)
+    parts = sections(output)
+    require_binaries(parts, where)
     check_decryption(parts, where)
     if "object" in parts:
         return _decode(parts["object"][0].text, wanted)
@@ -200,15 +234,7 @@ def parse_object(answer: str, wanted: ObjectRef, where: str) -> dict[str, Any] |
         no_namespace = resource == "namespaces" and name != wanted.name
         return ObjectRef(wanted.kind if no_namespace else resource, wanted.namespace, wanted.name)
     if _NO_KIND.search(error):
-        kinds, kind = [line.split()[0] for line in parts["served"][0].text.splitlines()], wanted.kind.lower()
-        close = [k for k in kinds if k.startswith(kind)][:_MAX_SUGGESTIONS] or difflib.get_close_matches(
-            kind, kinds, _MAX_SUGGESTIONS
-        )
-        all_kinds = f"to list all kinds: {suggest.orchestrator('etcd verify SNAPSHOT --deep')}"
-        raise BadUsage(
-            f"the snapshot has no kind {wanted.kind!r}",
-            remedy=f"use one of: {', '.join(close)}" if close else all_kinds,
-        )
+        raise _unknown_kind(wanted.kind, parts["served"][0].text)
     raise BackupError(
         f"cannot read {wanted.text} on {where}: {error[-300:]}",
         remedy=f"if the object is encrypted at rest with keys that this host lacks, {KEYS}",
@@ -225,18 +251,23 @@ class Extracted:
     resources: Mapping[tuple[str, str], str] = field(default_factory=dict)  # apiVersion and kind -> `deployments`
 
 
-def parse_namespace(answer: str, wanted: ObjectRef, where: str) -> Extracted:
-    parts = sections(answer)
+def parse_namespace(output: str, wanted: ObjectRef, where: str) -> Extracted:
+    """Parse the output of `get_namespace.sh`. Its section `said` has kubectl's errors."""
+    parts = sections(output)
     if "objects" not in parts or not parts["objects"][0].text.strip():
-        parse_object(answer, wanted, where)  # raises the error
+        parse_object(output, wanted, where)  # raises the error
     error = " ".join(parts["said"][0].text.split())
     try:
         items = json.loads(parts["objects"][0].text)["items"]
         namespace = [json.loads(section.text) for section in parts.get("namespace", ()) if not wanted.kind]
     except (ValueError, KeyError, TypeError) as err:
         raise FactUnreadable(f"cannot read namespace {wanted.namespace}: {err}", remedy="try again") from err
-    served = [line.split() for line in parts["served"][0].text.splitlines()]
-    resources = {(line[-3], line[-1]): line[0] for line in served if len(line) >= 4}
+    resources = {}
+    for line in parts["served"][0].text.splitlines():
+        fields = line.split()
+        if len(fields) >= 4:
+            resource, *_short_names, api_version, _namespaced, kind = fields
+            resources[api_version, kind] = resource
     notes = (f"some objects could not be read: {error[:300]}",) if error else ()
     return Extracted((*namespace, *items), notes, error[:300], resources)
 
@@ -244,7 +275,8 @@ def parse_namespace(answer: str, wanted: ObjectRef, where: str) -> Extracted:
 def _decode(text: str, wanted: ObjectRef) -> dict[str, Any]:
     try:
         stored = json.loads(text)
-        namespace, name = stored["metadata"].get("namespace", ""), stored["metadata"]["name"]
+        namespace = stored["metadata"].get("namespace", "")
+        name = stored["metadata"]["name"]
     except (ValueError, KeyError, TypeError, AttributeError) as err:
         raise FactUnreadable(f"cannot read {wanted.text}: {err}", remedy="try again") from err
     if namespace != wanted.namespace:

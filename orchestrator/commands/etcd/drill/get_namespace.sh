@@ -1,4 +1,4 @@
-# $1 kind, or "" for all; $2 namespace
+# Print a namespace and its objects from the temporary API server. $1 the kind, or "" for all; $2 the namespace.
 # Parameters: arguments...
 # Runs after: maintenance/etcd/with_member.sh
 # Runs after: maintenance/backups/drill/with_snapshot.sh
@@ -7,14 +7,16 @@
 set -u
 serve_api
 kind=$1 namespace=$2
-every() {
+# Print RESOURCE[.VERSION.GROUP] of all namespaced resources except events and leases, each followed by a comma.
+# The lines of `kinds` are: NAME [SHORTNAMES] APIVERSION NAMESPACED KIND.
+namespaced_resources() {
   awk '$(NF - 1) == "true" { n = split($(NF - 2), v, "/"); print n == 2 ? $1 "." v[2] "." v[1] : $1 }' kinds |
     grep -vE '^(events|leases)(\.|$)' | tr '\n' ,
 }
-[ -n "$kind" ] || kind=$(every)
-k --request-timeout=60s get -o json -- namespace "$namespace" > object 2> said && { heading namespace; body < object; }
-k --request-timeout=300s get --namespace="$namespace" --show-managed-fields -o json -- "${kind%,}" > objects 2> said
+[ -n "$kind" ] || kind=$(namespaced_resources)
+k --request-timeout=60s get -o json -- namespace "$namespace" > object 2> errors && { heading namespace; body < object; }
+k --request-timeout=300s get --namespace="$namespace" --show-managed-fields -o json -- "${kind%,}" > objects 2> errors
 heading objects; body < objects
 heading served; body < kinds
-heading said; body < said
+heading said; body < errors
 heading ended

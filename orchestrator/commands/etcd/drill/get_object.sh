@@ -1,4 +1,5 @@
-# $1 kind; $2 namespace; $3 name
+# Print one object from the temporary API server, or else kubectl's error and the served kinds.
+# $1 the kind; $2 the namespace; $3 the name
 # Parameters: arguments...
 # Runs after: maintenance/etcd/with_member.sh
 # Runs after: maintenance/backups/drill/with_snapshot.sh
@@ -7,14 +8,15 @@
 set -u
 serve_api
 kind=$1 namespace=$2 name=$3
-take() {
-  k --request-timeout=60s get --namespace="$namespace" --show-managed-fields -o json -- "$1" "$name" > object 2> said
+get_as() {
+  k --request-timeout=60s get --namespace="$namespace" --show-managed-fields -o json -- "$1" "$name" > object 2> errors
 }
-stored() { sed -n "s#.*$STORED_AS.*#\\3.\\2.\\1#p" said | sed 1q; }
-if take "$kind" || { as=$(stored); [ -n "$as" ] && take "$as"; }; then
+# If the request needed a conversion webhook, print KIND.VERSION.GROUP of the stored version, which needs none.
+stored_kind() { sed -n "s#.*$STORED_AS.*#\\3.\\2.\\1#p" errors | sed 1q; }
+if get_as "$kind" || { fallback=$(stored_kind); [ -n "$fallback" ] && get_as "$fallback"; }; then
   heading object; body < object
 else
   heading served; body < kinds
-  heading said; body < said
+  heading said; body < errors
 fi
 heading ended

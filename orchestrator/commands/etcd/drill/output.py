@@ -26,4 +26,6 @@ def drill(result: DrillResult) -> str:
             f"  read          {server.objects} objects of {count(len(server.counts), 'kind')} in {server.read_s:.1f}s",
             *(f"  not read      {name}: {why}" for name, why in server.unread.items()),
         ]
-    return "\n".join([*lines, "", *columns(("PREFIX", "KEYS"), counts)] if counts else lines)
+    if counts:
+        lines += ["", *columns(("PREFIX", "KEYS"), counts)]
+    return "\n".join(lines)

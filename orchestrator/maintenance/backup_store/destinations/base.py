@@ -33,19 +33,20 @@ class StoreBase(ABC):
     def put(self, source: Path, name: str, sha256: str) -> None:
         with readable(source), source.open("rb") as file:
             size_bytes = os.fstat(file.fileno()).st_size
-        self._put(source, size_bytes, self._checked(name), sha256)
+        self._put(source, size_bytes, self._validate_name(name), sha256)
 
     def put_bytes(self, content: bytes, name: str) -> None:
-        self._put(content, len(content), self._checked(name), hashlib.sha256(content).hexdigest())
+        self._put(content, len(content), self._validate_name(name), hashlib.sha256(content).hexdigest())
 
     def remove(self, name: str) -> None:
-        self._remove([self._checked(name)])
+        self._remove([self._validate_name(name)])
 
     def free_bytes(self) -> int | None:
         """Return None: SFTP and object stores do not report free space."""
         return None
 
     def tidy(self, older_than_s: float, now: float) -> tuple[str, ...]:
+        """Delete the partial files that killed runs left behind, and return their names."""
         old = tuple(sorted(file.name for file in self._files() if is_leftover(file, older_than_s, now)))
         if old:
             self._remove(old)
@@ -61,18 +62,18 @@ class StoreBase(ABC):
     @abstractmethod
     def _remove(self, names: Sequence[str]) -> None: ...
 
-    def _checked(self, name: str) -> str:
+    def _validate_name(self, name: str) -> str:
         if not is_plain(name):
             remedy = "use letters, digits, dots and dashes only"
             raise StoreError(f"{self.url}: invalid file name {name!r}", remedy=remedy)
         return name
 
-    def _compare(self, name: str, found: str, wanted: str) -> None:
-        """Compare the SHA-256 of an uploaded file."""
-        if found != wanted:
+    def _verify_checksum(self, name: str, actual: str, expected: str) -> None:
+        """Raise StoreError if the SHA-256 of an uploaded file is wrong. The caller deletes the file."""
+        if actual != expected:
             raise StoreError(
                 f"{self.url}: {name} was corrupted during the upload and has been removed "
-                f"(SHA-256 {found[:16]}…, expected {wanted[:16]}…)",
+                f"(SHA-256 {actual[:16]}…, expected {expected[:16]}…)",
                 remedy="try again; if it persists, check memory, disks and network on both sides, or use another "
                 "destination",
             )

@@ -21,7 +21,7 @@ from orchestrator.maintenance.backup_store.destinations.mounts import FSTAB, mis
 from orchestrator.paths import fsync_directory, fsync_file
 
 #: The disk is full, a quota is used up, or the file is too large.
-_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_NO_SPACE_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class DirectoryStore(StoreBase):
@@ -80,17 +80,18 @@ class DirectoryStore(StoreBase):
             )
         part = self._path / part_name(name)
         try:
-            for directory in reversed([d for d in (self._path, *self._path.parents) if not d.exists()]):
+            missing = [path for path in (self._path, *self._path.parents) if not path.exists()]
+            for directory in reversed(missing):
                 directory.mkdir(mode=0o700, exist_ok=True)
                 fsync_directory(directory.parent)
             try:
-                self._compare(name, _write_and_hash(part, read_pieces(source)), sha256)
+                self._verify_checksum(name, _write_and_hash(part, read_pieces(source)), sha256)
                 part.replace(self._path / name)
                 fsync_directory(self._path)
             finally:
                 part.unlink(missing_ok=True)
         except OSError as err:
-            if err.errno not in _FULL:
+            if err.errno not in _NO_SPACE_ERRORS:
                 raise self._failed(f"cannot write {name}", err) from err
             raise StoreError(
                 f"{self.url}: {name} needs {size_bytes} bytes, but only {self.free_bytes()} are free: {err.strerror}",
@@ -99,7 +100,7 @@ class DirectoryStore(StoreBase):
             ) from err
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
-        path = self._path / self._checked(name)
+        path = self._path / self._validate_name(name)
         try:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
             with open(fd, "rb", buffering=0) as file:  # noqa: PTH123  a descriptor

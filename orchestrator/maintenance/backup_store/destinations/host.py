@@ -18,29 +18,36 @@ from orchestrator.maintenance.backup_store.destinations.base import StoreBase, a
 from orchestrator.shell import command_line
 
 #: Below this rate the connection counts as broken.
-_SLOWEST_BYTES_S = 128 << 10
-_SHORT_S = 60.0
-_DAY_S = 86400.0
-_MISSING = 44
-_IN_THE_WAY = 45
+_MIN_BYTES_PER_S = 128 << 10
+_BASE_TIMEOUT_S = 60.0
+_DOWNLOAD_TIMEOUT_S = 86400.0
+_EXIT_COMMAND_NOT_FOUND = 127
+#: Exit codes of the scripts below.
+_EXIT_MISSING = 44
+_EXIT_IS_DIRECTORY = 45
 
 # POSIX, except `stat -c`, `sync -d` and sha256sum, which GNU and BusyBox have. $1 is the directory.
+#: Writes standard input to the file $2, and deletes the file if that fails.
 _WRITE = (
     'umask 077; mkdir -p -- "$1" && cd -- "$1" || exit; rm -f -- "$2"; set -C;'
     ' { cat > "$2" && { sync -d -- "$2" 2>/dev/null || sync; }; } || { rc=$?; rm -f -- "$2"; exit $rc; }'
 )
-#: `mv` moves into a directory, and into the directory that a link points to.
+#: Renames $2 to $3. If $3 were a directory or a link to one, `mv` would move the file into it.
 _RENAME = (
-    f'cd -- "$1" || exit; if [ -L "$3" ]; then rm -f -- "$3"; fi; if [ -d "$3" ]; then exit {_IN_THE_WAY}; fi;'
+    f'cd -- "$1" || exit; if [ -L "$3" ]; then rm -f -- "$3"; fi;'
+    f' if [ -d "$3" ]; then exit {_EXIT_IS_DIRECTORY}; fi;'
     ' mv -f -- "$2" "$3" && { sync -d . 2>/dev/null || sync; }'
 )
+#: Prints `SIZE MTIME ./NAME` for each regular file.
 _LIST = (
     'if [ ! -e "$1" ]; then exit 0; fi; cd -- "$1" || exit;'
     " find . ! -name . -prune -type f -exec stat -c '%s %Y %n' {} +"
 )
 _HASH = 'cd -- "$1" && sha256sum < "$2"'
-_READ = f'cd -- "$1" 2>/dev/null && [ -f "$2" ] && [ ! -L "$2" ] || exit {_MISSING}; head -c "$3" < "$2"'
+#: Prints up to $3 bytes of the regular file $2.
+_READ = f'cd -- "$1" 2>/dev/null && [ -f "$2" ] && [ ! -L "$2" ] || exit {_EXIT_MISSING}; head -c "$3" < "$2"'
 _REMOVE = 'if [ ! -e "$1" ]; then exit 0; fi; cd -- "$1" || exit; shift; rm -f -- "$@"'
+#: Runs df on the directory, or on its nearest parent that exists.
 _FREE = 'd=$1; while [ ! -e "$d" ]; do d=$(dirname -- "$d"); done; df -Pk -- "$d"'
 _NO_LIMIT = 1 << 62
 
@@ -56,17 +63,18 @@ class HostStore(StoreBase):
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
         with atomic_path(target) as part:
-            self._fetch(self._checked(name), part, limit_bytes)
+            self._fetch(self._validate_name(name), part, limit_bytes)
 
     def get_bytes(self, name: str, limit_bytes: int = RECORD_BYTES) -> bytes:
-        result = self._run(_READ, self._checked(name), str(limit_bytes + 1), private=True)
+        result = self._run(_READ, self._validate_name(name), str(limit_bytes + 1), private=True)
         content = self._check_read(result, name).stdout
         self._check_size(name, len(content), limit_bytes)
         return content
 
     def free_bytes(self) -> int | None:
-        words = self._run(_FREE).text.rpartition("\n")[2].split()
-        return int(words[3]) * 1024 if len(words) > 5 and words[3].isdigit() else None
+        last_line = self._run(_FREE).text.rpartition("\n")[2]
+        fields = last_line.split()  # file system, size, used, available KiB, capacity, mount point
+        return int(fields[3]) * 1024 if len(fields) > 5 and fields[3].isdigit() else None
 
     def _remove(self, names: Sequence[str]) -> None:
         self._check(self._run(_REMOVE, *names), f"cannot remove {', '.join(names)}")
@@ -81,9 +89,9 @@ class HostStore(StoreBase):
         try:
             result = self._run(_WRITE, part, stdin=source, size_bytes=size_bytes)
             self._check(result, f"cannot write {name} ({size_bytes} bytes)")
-            self._compare(name, self._hash(part, size_bytes), sha256)
+            self._verify_checksum(name, self._hash(part, size_bytes), sha256)
             renamed = self._run(_RENAME, part, name)
-            if renamed.rc == _IN_THE_WAY:
+            if renamed.rc == _EXIT_IS_DIRECTORY:
                 raise StoreError(f"{self.url}: {name} is a directory", remedy="move it away, and try again")
             self._check(renamed, f"cannot rename the upload to {name}")
         except BaseException:
@@ -94,7 +102,7 @@ class HostStore(StoreBase):
     def _hash(self, name: str, size_bytes: int) -> str:
         """Return the SHA-256 of a file. If the machine has no sha256sum, the file is downloaded and hashed here."""
         result = self._run(_HASH, name, size_bytes=size_bytes)
-        if result.rc == 127:
+        if result.rc == _EXIT_COMMAND_NOT_FOUND:
             with tempfile.TemporaryDirectory(prefix="orchestrator-") as scratch:
                 copy = Path(scratch) / "copy"
                 self._fetch(name, copy, None)
@@ -103,25 +111,26 @@ class HostStore(StoreBase):
         return self._check(result, f"cannot read back {name}").text.partition(" ")[0]
 
     def _fetch(self, name: str, target: Path, limit_bytes: int | None) -> None:
-        most = str(_NO_LIMIT if limit_bytes is None else limit_bytes + 1)
-        self._check_read(self._run(_READ, name, most, stdout_to=target, timeout_s=_DAY_S), name)
+        max_bytes = str(_NO_LIMIT if limit_bytes is None else limit_bytes + 1)
+        self._check_read(self._run(_READ, name, max_bytes, stdout_to=target, timeout_s=_DOWNLOAD_TIMEOUT_S), name)
         self._check_size(name, target.stat().st_size, limit_bytes)
 
     def _check_read(self, result: Completed, name: str) -> Completed:
-        if result.rc == _MISSING:
+        if result.rc == _EXIT_MISSING:
             raise self._missing(name)
         return self._check(result, f"cannot read {name}")
 
     def _check(self, result: Completed, problem: str) -> Completed:
         if result.rc == 0:
             return result
+        directory = shlex.quote(self._directory)
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2][-200:]
         raise StoreError(
             f"{self.url}: {problem}: {last_line or f'exit code {result.rc}'}",
-            remedy=f"on {self._host.name}, run: ls -ld {(q := shlex.quote(self._directory))}; df -h {q}",
+            remedy=f"on {self._host.name}, run: ls -ld {directory}; df -h {directory}",
         )
 
     def _run(self, script: str, *args: str, size_bytes: int = 0, timeout_s: float = 0.0, **options: Any) -> Completed:
         argv = command_line(script, [self._directory, *args])
-        timeout_s = timeout_s or _SHORT_S + size_bytes / _SLOWEST_BYTES_S
+        timeout_s = timeout_s or _BASE_TIMEOUT_S + size_bytes / _MIN_BYTES_PER_S
         return self._host.run(argv, timeout_s=timeout_s, sudo=self._sudo, repeatable=True, **options)

@@ -13,22 +13,26 @@ def missing_mount(directory: Path, fstab: Path = FSTAB, mounts: Path = _MOUNTED)
     """Return the mount point of /etc/fstab that the directory is in, if nothing is mounted there; else ""."""
     try:
         # Source: fstab(5) and proc_pid_mountinfo(5): the mount point is the second field, or the fifth.
-        mounted = _mount_points(mounts, 4)
+        mounted = _mount_points(mounts, column=4)
         # Do not touch mounted paths: a share whose server is down would block this process forever.
-        wanted = [str(Path(point).resolve()) for point in _mount_points(fstab, 1) if point not in mounted]
+        configured = [str(Path(point).resolve()) for point in _mount_points(fstab, column=1) if point not in mounted]
         real = directory.resolve()
     except (OSError, RuntimeError):  # not Linux, or a symlink loop, which the backup itself reports
         return ""
-    above = {str(path) for path in (real, *real.parents)}
-    return next((point for point in wanted if point in above and point not in mounted), "")
+    ancestors = {str(path) for path in (real, *real.parents)}
+    return next((point for point in configured if point in ancestors and point not in mounted), "")
 
 
 def _mount_points(table: Path, column: int) -> tuple[str, ...]:
-    """Return one field of each line. A space in a path is written as an octal number."""
-    lines = (line.split() for line in table.read_text(encoding="utf-8", errors="surrogateescape").splitlines())
-    fields = (line[column] for line in lines if len(line) > column and not line[0].startswith("#"))
-    return tuple(
-        (re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), field).rstrip("/") or "/")
-        for field in fields
-        if field.startswith("/")
-    )
+    """Return the absolute paths in one column of a mount table."""
+    points = []
+    for line in table.read_text(encoding="utf-8", errors="surrogateescape").splitlines():
+        fields = line.split()
+        if len(fields) > column and not fields[0].startswith("#") and fields[column].startswith("/"):
+            points.append(_unescape(fields[column]).rstrip("/") or "/")
+    return tuple(points)
+
+
+def _unescape(path: str) -> str:
+    r"""Decode octal escapes, such as `\040` for a space."""
+    return re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), path)

@@ -48,15 +48,17 @@ _SETTINGS = {
     "gs": ("endpoint", "allow_http", "ca"),
     "az": ("endpoint", "allow_http", "ca"),
 }
-#: Cloud -> obstore's setting for the endpoint, and the environment variables that it reads.
-_ENDPOINTS: Mapping[str, tuple[str, tuple[str, ...]]] = {
-    "s3": ("endpoint", ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")),
-    "gs": ("base_url", ("GOOGLE_BASE_URL",)),
-    "az": ("endpoint", ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT")),
+#: Cloud -> obstore's setting for the endpoint.
+_ENDPOINT_SETTING = {"s3": "endpoint", "gs": "base_url", "az": "endpoint"}
+#: Cloud -> the environment variables from which obstore reads the endpoint.
+_ENDPOINT_VARIABLES = {
+    "s3": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+    "gs": ("GOOGLE_BASE_URL",),
+    "az": ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
 }
 #: In obstore this variable overrides any setting. Source: arrow-rs-object-store 0.14, `AmazonS3Builder::build`.
 _OVERRIDING_VARIABLE = "AWS_ENDPOINT_URL_S3"
-_environment = threading.Lock()
+_environment_lock = threading.Lock()
 CREDENTIALS = {
     "s3": "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_REGION if needed",
     "gs": "set GOOGLE_APPLICATION_CREDENTIALS to the path of a service account key file",
@@ -64,7 +66,7 @@ CREDENTIALS = {
 }
 #: Without credentials in the environment, obstore asks the metadata service of the cloud. Its errors then have one of
 #: these in them. Source: obstore 0.12: EC2, ECS and EKS, Google's, Azure's.
-_METADATA = (
+_METADATA_SERVICE_ERRORS = (
     "/latest/api/token",
     "/latest/meta-data",
     "//169.254.",
@@ -73,9 +75,9 @@ _METADATA = (
     "MissingAccount",
     "Account must be specified",
 )
-_REPEAT = "fix the problem that the object store reports, and try again"
+_GENERIC_HINT = "fix the problem that the object store reports, and try again"
 #: Text in the error of a broken connection -> what it means. The first match counts.
-_NO_ANSWER = {
+_CONNECTION_ERRORS = {
     "dns error": "unknown host name",
     "Connection refused": "connection refused",
     "TimedOut": "timed out",
@@ -100,12 +102,12 @@ class ObjectStore(StoreBase):
         if not parts.netloc or parts.fragment:
             raise BadUsage(f"{url} has no bucket name", remedy=f"use {parts.scheme}://BUCKET/PREFIX")
         self._prefix = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
-        self._settings = _settings(url, self._cloud, parts.query)
-        variables = (os.environ.get(name) for name in _ENDPOINTS[self._cloud][1])
+        self._settings = _parse_settings(url, self._cloud, parts.query)
+        variables = (os.environ.get(name) for name in _ENDPOINT_VARIABLES[self._cloud])
         self._endpoint = self._settings.get("endpoint") or next(filter(None, variables), "")
         self._unencrypted = _is_unencrypted(url, self._endpoint, self._settings)
         self._certificates = _certificates(self._settings)
-        self._buckets: dict[int, Bucket] = {}
+        self._buckets: dict[int, Bucket] = {}  # a client for each timeout
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
         save(self._pieces(name, limit_bytes), target)
@@ -123,7 +125,7 @@ class ObjectStore(StoreBase):
         return ()
 
     def _files(self) -> Iterable[StoreEntry]:
-        with self._explained("cannot list files"):
+        with self._as_store_error("cannot list files"):
             objects = obstore.list_with_delimiter(self._bucket(METADATA_S))["objects"]
         return [StoreEntry(o["path"], o["size"], o["last_modified"].timestamp()) for o in objects]
 
@@ -132,40 +134,40 @@ class ObjectStore(StoreBase):
         # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears when
         # the upload is completed. obstore aborts the upload when the iterator of its parts fails.
         if isinstance(source, bytes):
-            with self._explained(f"cannot write {name}"):
+            with self._as_store_error(f"cannot write {name}"):
                 obstore.put(self._bucket(METADATA_S), name, source, use_multipart=False)
         else:
             self._head(name)  # fails now if the server is down
             # An iterator, not a path: this thread reads each part, and can be interrupted there.
             parts = read_pieces(source, PART_BYTES)
-            with self._explained(f"cannot write {name}"), contextlib.closing(parts):
+            with self._as_store_error(f"cannot write {name}"), contextlib.closing(parts):
                 obstore.put(self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=UPLOADS)
         digest = hashlib.sha256()
         for piece in self._pieces(name, None):
             digest.update(piece)
         if digest.hexdigest() != sha256:
             self.remove(name)
-        self._compare(name, digest.hexdigest(), sha256)
+        self._verify_checksum(name, digest.hexdigest(), sha256)
 
     def _remove(self, names: Sequence[str]) -> None:
         for name in names:
-            with self._explained(f"cannot remove {name}"), contextlib.suppress(FileNotFoundError):
+            with self._as_store_error(f"cannot remove {name}"), contextlib.suppress(FileNotFoundError):
                 obstore.delete(self._bucket(METADATA_S), name)
 
     def _head(self, name: str) -> ObjectMeta | None:
-        with self._explained(f"cannot look up {name}"), contextlib.suppress(FileNotFoundError):
+        with self._as_store_error(f"cannot look up {name}"), contextlib.suppress(FileNotFoundError):
             return obstore.head(self._bucket(METADATA_S), name)
         return None
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         """Download an object in parts, one request each, so that the timeout does not depend on the file size."""
-        meta = self._head(self._checked(name))
+        meta = self._head(self._validate_name(name))
         if meta is None:
             raise self._missing(name)
         self._check_size(name, meta["size"], limit_bytes)
         for start in range(0, meta["size"], PART_BYTES):
             end = min(start + PART_BYTES, meta["size"])
-            with self._explained(f"cannot read {name}"):
+            with self._as_store_error(f"cannot read {name}"):
                 options: GetOptions = {"range": (start, end)}
                 if meta["e_tag"]:
                     options["if_match"] = meta["e_tag"]  # fails if the object was replaced in the meantime
@@ -176,7 +178,7 @@ class ObjectStore(StoreBase):
 
     def _bucket(self, timeout_s: int) -> Bucket:
         if timeout_s not in self._buckets:
-            with self._explained("cannot open the store"):
+            with self._as_store_error("cannot open the store"):
                 self._buckets[timeout_s] = self._open(timeout_s)
         return self._buckets[timeout_s]
 
@@ -192,7 +194,7 @@ class ObjectStore(StoreBase):
         retry: Any = {"max_retries": RETRIES, "retry_timeout": timedelta(seconds=RETRY_S), "backoff": backoff}
         config: Any = {"region": self._settings["region"]} if "region" in self._settings else {}
         if self._endpoint:
-            config[_ENDPOINTS[self._cloud][0]] = self._endpoint
+            config[_ENDPOINT_SETTING[self._cloud]] = self._endpoint
         if self._cloud == "s3":
             # A bucket with Object Lock refuses uploads without a checksum. Source: Amazon S3 API, PutObject.
             config["checksum_algorithm"] = "sha256"
@@ -200,7 +202,7 @@ class ObjectStore(StoreBase):
             return from_url(self._prefix, config=config, client_options=client, retry_config=retry)
 
     @contextlib.contextmanager
-    def _explained(self, problem: str) -> Iterator[None]:
+    def _as_store_error(self, problem: str) -> Iterator[None]:
         """Turn obstore's multi-page errors into one-line StoreErrors."""
         try:
             yield
@@ -211,7 +213,7 @@ class ObjectStore(StoreBase):
 
 @contextlib.contextmanager
 def _unset(variable: str) -> Iterator[None]:
-    with _environment:
+    with _environment_lock:
         value = os.environ.pop(variable, None)
         try:
             yield
@@ -222,36 +224,40 @@ def _unset(variable: str) -> Iterator[None]:
 
 def explain(text: str, cloud: str) -> tuple[str, str]:
     """Return why a request failed, in one line without secrets, and a hint."""
-    first, _, inner = text.partition("\n\nDebug source:")
-    server = match[0] if (match := re.search(r"https?://[^/\s?\")]+", first)) else "the store"
-    code, message = _tag(first, "Code"), _tag(first, "Message")
-    if code in ("NoSuchBucket", "ContainerNotFound") or "bucket does not exist" in first:
+    summary, _, details = text.partition("\n\nDebug source:")
+    origin = re.search(r"https?://[^/\s?\")]+", summary)
+    server = origin[0] if origin else "the store"
+    code = _xml_text(summary, "Code")
+    message = _xml_text(summary, "Message")
+    if code in ("NoSuchBucket", "ContainerNotFound") or "bucket does not exist" in summary:
         kind = "container" if cloud == "az" else "bucket"
         return f"{kind} not found at {server}", f"create the {kind}, or correct its name"
-    if any(mark in text for mark in _METADATA):
+    if any(mark in text for mark in _METADATA_SERVICE_ERRORS):
         return "no credentials found in the environment or the instance metadata", CREDENTIALS[cloud]
     if code:
-        remedy = CREDENTIALS[cloud] if re.search(r"AccessKey|Signature|Token|Denied|Auth|User", code) else _REPEAT
+        remedy = CREDENTIALS[cloud] if re.search(r"AccessKey|Signature|Token|Denied|Auth|User", code) else _GENERIC_HINT
         return f"{server} rejected the request: {code}: {' '.join(message.split())[:200]}", remedy
-    if status := re.search(r"\b(401 Unauthorized|403 Forbidden)\b", first):
+    if status := re.search(r"\b(401 Unauthorized|403 Forbidden)\b", summary):
         return (
             f"{server} rejected the request: {status[1]}",
             f"check the credentials and their permissions: {CREDENTIALS[cloud]}",
         )
-    if match := re.search(r"InvalidCertificate\(\s*(\w+)", inner):
+    if match := re.search(r"InvalidCertificate\(\s*(\w+)", details):
         why = f"its certificate is not trusted ({match[1]}); add ca=FILE to the URL to trust its CA"
     else:
-        why = next((why for mark, why in _NO_ANSWER.items() if mark in inner or mark in first), "")
+        why = next((why for mark, why in _CONNECTION_ERRORS.items() if mark in details or mark in summary), "")
     if why:
         return f"cannot connect to {server}: {why}", f"check the endpoint and the network: curl -v {server}"
-    return re.sub(r"\?\S*", "", " ".join(first.split()))[:256], _REPEAT
+    without_queries = re.sub(r"\?\S*", "", " ".join(summary.split()))  # a URL's query may contain a signature
+    return without_queries[:256], _GENERIC_HINT
 
 
-def _tag(xml: str, name: str) -> str:
-    return match[1] if (match := re.search(rf"<{name}>([^<]*)</{name}>", xml)) else ""
+def _xml_text(xml: str, name: str) -> str:
+    match = re.search(rf"<{name}>([^<]*)</{name}>", xml)
+    return match[1] if match else ""
 
 
-def _settings(url: str, cloud: str, query: str) -> dict[str, str]:
+def _parse_settings(url: str, cloud: str, query: str) -> dict[str, str]:
     settings = dict(parse_qsl(query, keep_blank_values=True))
     if unknown := sorted(set(settings) - set(_SETTINGS[cloud])):
         raise BadUsage(

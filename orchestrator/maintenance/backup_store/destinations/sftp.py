@@ -22,9 +22,9 @@ from orchestrator.shell import invocation
 T = TypeVar("T")
 
 #: Give up on a server that sends nothing for this long.
-SILENT_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 _SHELL_CHECK_S = 20.0
-_WORD = "shell"
+_SHELL_MARKER = "shell"
 
 
 def has_shell(host: Host) -> bool:
@@ -32,10 +32,10 @@ def has_shell(host: Host) -> bool:
     # Source: sshd_config(5), ForceCommand: the forced command runs in place of any other, and prints something else.
     # SFTP-only servers refuse commands; accounts without a shell print a message, and fail.
     try:
-        result = host.run(invocation(f"echo {_WORD}"), timeout_s=_SHELL_CHECK_S, sudo=False, repeatable=True)
+        result = host.run(invocation(f"echo {_SHELL_MARKER}"), timeout_s=_SHELL_CHECK_S, sudo=False, repeatable=True)
     except HostLacks:
         return False
-    return result.rc == 0 and result.text == _WORD
+    return result.rc == 0 and result.text == _SHELL_MARKER
 
 
 class AccountStore:
@@ -49,8 +49,8 @@ class AccountStore:
     @cached_property
     def chosen(self) -> Store:
         """The store that does the work. The account is checked at the first use."""
-        kind = HostStore if has_shell(self._host) else SftpStore
-        return kind(self._host, self._directory, self.url)
+        store_class = HostStore if has_shell(self._host) else SftpStore
+        return store_class(self._host, self._directory, self.url)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.chosen, name)
@@ -62,24 +62,24 @@ class SftpStore(StoreBase):
     # SFTP can neither sync a file to the disk nor report free space, and paramiko lacks OpenSSH's extensions
     # for both.
 
-    def __init__(self, host: Host, directory: str, url: str, *, silence_s: float = SILENT_S) -> None:
+    def __init__(self, host: Host, directory: str, url: str, *, silence_s: float = IDLE_TIMEOUT_S) -> None:
         super().__init__(url)
         self._silence_s = silence_s
         self._host = host
         self._directory = directory.rstrip("/") or "/"
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
-        self._checked(name)
+        self._validate_name(name)
         self._with_sftp(lambda files: save(self._pieces(files, name, limit_bytes), target), f"cannot read {name}")
 
     def get_bytes(self, name: str, limit_bytes: int = RECORD_BYTES) -> bytes:
-        self._checked(name)
+        self._validate_name(name)
         return self._with_sftp(lambda files: b"".join(self._pieces(files, name, limit_bytes)), f"cannot read {name}")
 
     def _remove(self, names: Sequence[str]) -> None:
         def work(files: Files) -> None:
             for name in names:
-                files.remove(self._at(name))
+                files.remove(self._path_of(name))
 
         self._with_sftp(work, f"cannot remove {', '.join(names)}")
 
@@ -92,9 +92,13 @@ class SftpStore(StoreBase):
                     raise
                 return []
             return [
-                StoreEntry(f.name, self._known(f.size_bytes, f.name), float(self._known(f.modified, f.name)))
+                StoreEntry(
+                    f.name,
+                    self._require_attribute(f.size_bytes, f.name),
+                    float(self._require_attribute(f.modified, f.name)),
+                )
                 for f in listed
-                if stat.S_ISREG(self._known(f.mode, f.name))
+                if stat.S_ISREG(self._require_attribute(f.mode, f.name))
             ]
 
         return self._with_sftp(work, "cannot list files")
@@ -107,21 +111,22 @@ class SftpStore(StoreBase):
         return status is not None
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
-        part = self._at(part_name(name))
+        part = self._path_of(part_name(name))
 
         def work(files: Files) -> None:
             if not self._exists(files):
                 _make_directories(files, self._directory)
-            status = files.stat(self._at(name))
-            if status and stat.S_ISDIR(self._known(status.mode, name)):
+            status = files.stat(self._path_of(name))
+            if status and stat.S_ISDIR(self._require_attribute(status.mode, name)):
                 raise StoreError(f"{self.url}: {name} is a directory", remedy="move it away, and try again")
             files.remove(part)  # left by an earlier attempt, if the connection was lost
             files.write(part, read_pieces(source))
-            digest, written = hashlib.sha256(), files.stat(part)
-            for piece in files.read(part, self._known(written.size_bytes if written else None, part)):
+            digest = hashlib.sha256()
+            written = files.stat(part)
+            for piece in files.read(part, self._require_attribute(written.size_bytes if written else None, part)):
                 digest.update(piece)
-            self._compare(name, digest.hexdigest(), sha256)
-            files.rename(part, self._at(name))
+            self._verify_checksum(name, digest.hexdigest(), sha256)
+            files.rename(part, self._path_of(name))
 
         try:
             self._with_sftp(work, f"cannot write {name} ({size_bytes} bytes)")
@@ -131,14 +136,14 @@ class SftpStore(StoreBase):
             raise
 
     def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
-        status = files.stat(self._at(name))
-        if status is None or not stat.S_ISREG(self._known(status.mode, name)):
+        status = files.stat(self._path_of(name))
+        if status is None or not stat.S_ISREG(self._require_attribute(status.mode, name)):
             raise self._missing(name)
-        size_bytes = self._known(status.size_bytes, name)
+        size_bytes = self._require_attribute(status.size_bytes, name)
         self._check_size(name, size_bytes, limit_bytes)
-        return files.read(self._at(name), size_bytes)
+        return files.read(self._path_of(name), size_bytes)
 
-    def _known(self, value: int | None, name: str) -> int:
+    def _require_attribute(self, value: int | None, name: str) -> int:
         """Return an attribute of a file. The protocol makes attributes optional, but all servers send them."""
         if value is None:
             raise StoreError(
@@ -147,40 +152,40 @@ class SftpStore(StoreBase):
             )
         return value
 
-    def _at(self, name: str) -> str:
+    def _path_of(self, name: str) -> str:
         return posixpath.join(self._directory, name)
 
     def _with_sftp(self, work: Callable[[Files], T], problem: str) -> T:
         """Call `work` with an SFTP client. If the connection is lost, `work` is called again from the beginning."""
-        by_hand = f"sftp sftp://{urlsplit(self.url).netloc}"
+        command = f"sftp sftp://{urlsplit(self.url).netloc}"
 
-        def talk(files: Files) -> T:
+        def work_or_explain(files: Files) -> T:
             try:
                 return work(files)
             except FileRefused as err:
                 raise StoreError(
                     f"{self.url}: {problem}: {err}",
-                    remedy=f"check permissions and space: `{by_hand}`, then `ls -la {self._directory}` and `df -h`",
+                    remedy=f"check permissions and space: `{command}`, then `ls -la {self._directory}` and `df -h`",
                 ) from err
             except ProtocolError as err:
                 raise StoreError(
-                    f"{self.url}: {problem}: {err}", remedy=f"test the connection with `{by_hand}`, and try again"
+                    f"{self.url}: {problem}: {err}", remedy=f"test the connection with `{command}`, and try again"
                 ) from err
 
         try:
-            return self._host.with_sftp(talk, silence_s=self._silence_s)
+            return self._host.with_sftp(work_or_explain, silence_s=self._silence_s)
         except ProtocolError as err:
             raise StoreError(
                 f"{self.url}: {self._host.name} does not offer SFTP to this account: {err}",
-                remedy=f"try `{by_hand}`; check ForceCommand and Subsystem in the server's sshd_config",
+                remedy=f"try `{command}`; check ForceCommand and Subsystem in the server's sshd_config",
             ) from err
 
 
 def _make_directories(files: Files, directory: str) -> None:
     """Create a directory and its parents. Another run may create them at the same time."""
-    above = posixpath.dirname(directory)
-    if above and files.stat(above, follow=True) is None:
-        _make_directories(files, above)
+    parent = posixpath.dirname(directory)
+    if parent and files.stat(parent, follow=True) is None:
+        _make_directories(files, parent)
     try:
         files.make_directory(directory, 0o700)
     except FileRefused:

@@ -59,7 +59,8 @@ def open_store(url: str, *, host: Callable[[str], Host] | None) -> Store:
             return _sftp_store(url, host)
         raise BadUsage(f"unknown destination type {scheme}://", remedy=_FORMS)
     if match := match_node_path(url):
-        node, path = match["node"], match["path"]
+        node = match["node"]
+        path = match["path"]
         if not path.startswith("/") or path.startswith("//") or not path.strip("/"):
             raise BadUsage(
                 f"{url} is not a valid NODE:/DIR or URL",
@@ -95,18 +96,21 @@ def missing_directory(text: str) -> Path | None:
 
 def split_file(text: str) -> tuple[str, str]:
     """Split the URL of a file into the URL of its store and the file name."""
-    path, mark, query = text.partition("?") if _SCHEME.match(text) else (text, "", "")
+    path, question_mark, query = text.partition("?") if _SCHEME.match(text) else (text, "", "")
     directory, slash, name = path.rpartition("/")
     if not is_plain(name) or directory.endswith(":/"):
         raise BadUsage(f"{text} has no file name", remedy="use DESTINATION/NAME.db")
     if not slash:
         return ".", name
-    return (directory + "/" if not directory or directory.endswith(":") else directory) + mark + query, name
+    if not directory or directory.endswith(":"):  # the root directory, as in `/etcd.db` or `cp-1:/etcd.db`
+        directory += "/"
+    return directory + question_mark + query, name
 
 
 def subdirectory(url: str, name: str) -> str:
-    path, mark, query = url.partition("?") if _SCHEME.match(url) else (url, "", "")
-    return f"{path.rstrip('/')}/{name}{mark}{query}"
+    """Append a name to the path of a destination, before any query."""
+    path, question_mark, query = url.partition("?") if _SCHEME.match(url) else (url, "", "")
+    return f"{path.rstrip('/')}/{name}{question_mark}{query}"
 
 
 def _check_no_credentials(url: str, scheme: str) -> None:
@@ -131,10 +135,10 @@ def _file_url_path(url: str) -> Path:
 def _sftp_store(url: str, host: Callable[[str], Host] | None) -> Store:
     parts = urlsplit(url)
     path = unquote(parts.path)
-    directory = f"./{path[3:]}" if path.startswith("/~/") else path
+    directory = f"./{path.removeprefix('/~/')}" if path.startswith("/~/") else path
     if not parts.hostname or not directory.strip("/.") or parts.query or parts.fragment:
         raise BadUsage(f"{url} needs a host and a directory", remedy=f"use {_SFTP_FORM}")
-    with contextlib.suppress(ValueError):
+    with contextlib.suppress(ValueError):  # `parts.port` raises it for an invalid port
         if parts.port != 0:
             return AccountStore(_find_host(host, f"sftp://{parts.netloc}", url), directory, url)
     raise BadUsage(f"{url} has an invalid port", remedy=f"use {_SFTP_FORM}")

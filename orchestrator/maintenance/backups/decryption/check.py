@@ -37,23 +37,25 @@ class ServerKeys:
 
 def stored_in_snapshot(path: Path, *, trailer: bool = True, prefix: str = "") -> tuple[StoredObjects, ...]:
     """Read how the objects of a snapshot are encrypted. `prefix` is the API server's `--etcd-prefix`, if it has one."""
-    prefix = _normalize(prefix)
+    prefix = _normalize_prefix(prefix)
     live = entries(path, trailer=trailer, prefix=f"{prefix}/".encode())
     return facts.group_stored(((entry.key, entry.value) for entry in live), prefix)
 
 
 def stored_in_etcd(reader: ClusterReader, node: str, *, prefix: str = "") -> tuple[StoredObjects, ...]:
     """Read how the objects in a node's running etcd are encrypted. Raise FactUnreadable if etcd does not respond."""
-    prefix = _normalize(prefix)
+    prefix = _normalize_prefix(prefix)
     parts = sections(reader.ask(node, facts.LIST_STORED, prefix))
     if "end" not in parts:
         raise FactUnreadable(f"{node}: etcd did not list its keys", remedy=suggest.orchestrator("etcd status"))
-    lines = (line.partition(" ") for line in parts.text("keys").splitlines())
-    starts = {key.encode(): start.encode() for start, _, key in lines}  # a page repeats the last key of the one before
-    return facts.group_stored(starts.items(), prefix)
+    value_starts = {}  # by key, because each page repeats the last key of the one before
+    for line in parts.text("keys").splitlines():
+        value_start, _, key = line.partition(" ")
+        value_starts[key.encode()] = value_start.encode()
+    return facts.group_stored(value_starts.items(), prefix)
 
 
-def _normalize(prefix: str) -> str:
+def _normalize_prefix(prefix: str) -> str:
     # Source: k8s.io/apiserver, `storage/etcd3/store.go`: the prefix is joined to `/`.
     return f"/{prefix.strip('/')}".rstrip("/") if prefix else DEFAULT_PREFIX
 
@@ -66,7 +68,8 @@ def read_server_keys(
     `manifests` contains, by node, the manifest that the server will start with instead of its current one.
     A host is left out if it has no API server, or if a script starts it and it is not running.
     """
-    salt, words = secrets.token_hex(16), facts.visible_words(stored)
+    salt = secrets.token_hex(16)
+    words = facts.visible_words(stored)
 
     def read(node: str) -> ServerKeys | None:
         path = encryption_config_path(manifests[node]) if node in manifests else _configuration_path(reader, node)
@@ -82,6 +85,7 @@ def read_server_keys(
 
 
 def _configuration_path(reader: ClusterReader, node: str) -> str | None:
+    """Return the path of the EncryptionConfiguration; "" if the API server has none, None if that is unknown."""
     parts = sections(reader.ask(node, facts.FIND_CONFIGURATION))
     if "manifest" in parts:
         return encryption_config_path(parts["manifest"][0].text)

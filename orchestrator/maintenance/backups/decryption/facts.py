@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import chain
 
 import msgspec
 import yaml
@@ -24,7 +25,7 @@ READ_CONFIGURATION = define("read-encryption", script(__file__, "read_configurat
 LIST_STORED = define("list-stored", script(__file__, "list_stored.sh"), 900.0)
 
 DEFAULT_PREFIX = ROOT.rstrip("/")
-#: A word, as in read_configuration.sh.
+#: A run of characters other than YAML punctuation. read_configuration.sh masks words by the same pattern.
 _WORD = re.compile(r"""[^][ \t\r\n{},:"'#*&|<>.!-]+""")
 _SCHEMA_WORDS = "resources providers identity aescbc aesgcm secretbox kms keys name apiVersion v1 v2 null"
 #: No EncryptionConfiguration applies to the first three, and no supported API server reads the others.
@@ -64,7 +65,7 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
     """
     root = f"{prefix}/".encode()
     counts: Counter[tuple[str, Cipher | None]] = Counter()
-    samples: dict[tuple[str, Cipher | None], tuple[Key, bytes, bytes]] = {}
+    samples: dict[tuple[str, Cipher | None], StoredObjects] = {}
     crds = set()
     for etcd_key, value in entries:
         key = parse_key(ROOT.encode() + etcd_key.removeprefix(root))
@@ -77,12 +78,11 @@ def group_stored(entries: Iterable[tuple[bytes, bytes]], prefix: str = DEFAULT_P
         group = (_resource_of(key), cipher)
         counts[group] += 1
         if group not in samples:
-            samples[group] = (key, etcd_key, value if cipher else b"")
-    stored = [
-        StoredObjects(key, cipher, counts[resource, cipher], etcd_key, value)
-        for (resource, cipher), (key, etcd_key, value) in samples.items()
-        if not key.custom or resource in crds
-    ]
+            samples[group] = StoredObjects(key, cipher, count=1, etcd_key=etcd_key, value=value if cipher else b"")
+    stored = []
+    for group, objects in samples.items():
+        if not objects.sample.custom or objects.resource in crds:
+            stored.append(replace(objects, count=counts[group]))
     return tuple(sorted(stored, key=lambda objects: (objects.resource != "secrets", objects.resource)))
 
 
@@ -142,8 +142,9 @@ class EncryptionConfiguration(msgspec.Struct, frozen=True):
         for wanted in ((key.resource, key.group), ("*", key.group), ("*", "*")):
             entries = [entry for entry in self.resources if wanted in map(_split_resource, entry.resources)]
             if entries:
-                return tuple(pair for entry in entries for provider in entry.providers for pair in provider.ciphers())
-        return ((None, None),)
+                providers = chain.from_iterable(entry.providers for entry in entries)
+                return tuple(chain.from_iterable(provider.ciphers() for provider in providers))
+        return ((None, None),)  # a resource without an entry is not encrypted
 
     def unreadable(self, stored: Iterable[StoredObjects]) -> tuple[StoredObjects, ...]:
         """Return the objects for which there is no provider, or no key of the right name."""
@@ -172,8 +173,12 @@ def parse_configuration(text: str | bytes) -> EncryptionConfiguration | None:
 
 def visible_words(stored: Iterable[StoredObjects]) -> list[str]:
     """Return the words of an EncryptionConfiguration that are needed to check these objects. They contain no secret."""
-    texts = [_SCHEMA_WORDS, *(f"{o.resource} {o.cipher.key if o.cipher else ''}" for o in stored)]
-    return sorted({word for text in texts for word in _WORD.findall(text)})
+    words = set(_WORD.findall(_SCHEMA_WORDS))
+    for objects in stored:
+        words.update(_WORD.findall(objects.resource))
+        if objects.cipher:
+            words.update(_WORD.findall(objects.cipher.key))
+    return sorted(words)
 
 
 # ---- messages ---------------------------------------------------------------------------------------------------
@@ -230,7 +235,7 @@ def wrong_secret(objects: StoredObjects, path: str, error: str = "") -> Decrypti
 
 
 def describe_cipher(cipher: Cipher) -> str:
-    """Return words such as `the aescbc key "k1"`."""
+    """Return a phrase such as `the aescbc key "k1"`."""
     name = cipher.key if cipher.key.isprintable() else cipher.key.encode("unicode_escape").decode()
     if cipher.provider == "kms":
         return f'the KMS {cipher.version} provider "{name}"'

@@ -23,7 +23,7 @@ _ERROR_CHARACTERS = 160
 
 @dataclass(frozen=True, slots=True)
 class KeyTestResult:
-    """With neither field, the server decrypted every sample."""
+    """If both fields are empty, the server decrypted every sample."""
 
     problem: DecryptionProblem | None = None
     not_tried: str = ""  # why the keys could not be tested
@@ -36,7 +36,8 @@ def try_keys(
     encrypted = {(objects.resource, objects.sample.name): objects for objects in stored if objects.cipher}
     lines = [f"{resource} {name} {objects.sample.namespace}" for (resource, name), objects in encrypted.items()]
     parts = sections(run_on_temporary_server(host, snapshot, location, _READ_SAMPLES, [path], lines))
-    for section in parts.get("unreadable", ()):
+    if "unreadable" in parts:
+        section = parts["unreadable"][0]  # its heading has the resource and the name
         objects = encrypted[section.words[0], section.words[1]]
         error = shorten(section.text.rpartition("Internal error occurred: ")[2].strip(), _ERROR_CHARACTERS)
         return KeyTestResult(wrong_secret(objects, path, error))

@@ -9,6 +9,7 @@ use_external_member
 patience=60s from=$1/ end=${1}0
 heading keys
 while :; do
+  # One line per key, then `true` or `false`: whether more keys follow. The value starts at column 12.
   page=$(etcdctl get --write-out=fields --limit=500 -- "$from" "$end" 2> /dev/null | LC_ALL=C awk '
     sub(/^"Key" : "/, "") { sub(/"$/, ""); key = $0 }
     /^"Value" : / { print (match($0, /^"Value" : "k8s:enc:[^:]*:[^:]*:[^: ]*:/) ? substr($0, 12, RLENGTH - 11) : "-"), key }
@@ -16,6 +17,7 @@ while :; do
     END { print more }')
   printf '%s\n' "$page" | sed '$d' | body
   case $page in *false) heading end; exit 0 ;; *true) ;; *) exit 0 ;; esac
+  # The next page starts at the last key of this one.
   last=$(printf '%s\n' "$page" | sed '$d' | sed -n '$s/^[^ ]* //p')
   [ "$last" != "$from" ] || exit 0
   from=$last

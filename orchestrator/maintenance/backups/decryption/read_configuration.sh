@@ -7,6 +7,7 @@ file=$1 salt=$2; shift 2
 [ -f "$file" ] && [ -r "$file" ] || { heading missing; exit 0; }
 heading digest; { echo "$salt"; cat -- "$file"; } | sha256sum | body
 heading configuration
+# Drop the byte order mark and comment lines, then mask each word. Equal words get the same number. \047 is a quote.
 LC_ALL=C awk -v allowed="$*" '
   BEGIN { count = split(allowed, words, " "); for (i = 1; i <= count; i++) shown[words[i]] = words[i] }
   NR == 1 { sub(/^\357\273\277/, "") }

@@ -18,12 +18,12 @@ deadline=$(($(date +%s) + 120))
 while read -r resource object namespace; do
   failures=0
   until k --request-timeout=20s get ${namespace:+"--namespace=$namespace"} -o name -- "$resource" "$object" \
-    > /dev/null 2> said < /dev/null; do
+    > /dev/null 2> errors < /dev/null; do
     # The object was decrypted before it had to be converted, and one that expired has no value.
-    ! grep -q -e 'conversion webhook' -e "(NotFound): .*\"$object\" not found" said || break
+    ! grep -q -e 'conversion webhook' -e "(NotFound): .*\"$object\" not found" errors || break
     # A KMS plugin may need a moment after the server's start.
-    ! grep -q '^Error from server (InternalError)' said || failures=$((failures + 1))
-    if [ "$failures" -ge 8 ]; then heading unreadable "$resource" "$object"; tail -n 1 said | body; exit 0; fi
+    ! grep -q '^Error from server (InternalError)' errors || failures=$((failures + 1))
+    if [ "$failures" -ge 8 ]; then heading unreadable "$resource" "$object"; tail -n 1 errors | body; exit 0; fi
     if [ "$(date +%s)" -ge "$deadline" ] || ! kill -0 "$server" 2> /dev/null; then heading failed server; exit 0; fi
     sleep 0.5
   done

@@ -12,7 +12,8 @@ from orchestrator.maintenance.backups.decryption.facts import (
     wrong_secret,
 )
 
-_IV_BYTES, _GCM_NONCE_BYTES = 16, 12
+_IV_BYTES = 16
+_GCM_NONCE_BYTES = 12
 
 
 def find_wrong_secrets(

@@ -15,40 +15,49 @@
 . ./cluster/facts/sockets.sh
 . ./maintenance/etcd/mount_image.sh
 server='' off=''
+# `setting NAME` prints a flag of the host's own API server.
 setting() { value_of "$1" < flags; }
+
+# Set `program` and `kubectl`, and write the flags of the host's API server to the file `flags`. `live_pid` is that
+# server's process, if it is running.
 find_server_binary() {
-  serving=; : > flags
+  live_pid=; : > flags
   if [ -z "$programs" ]; then
-    serving=$({ services kube-apiserver; pids_of kube-apiserver; } | tail -n 1)
+    live_pid=$({ services kube-apiserver; pids_of kube-apiserver; } | tail -n 1)
     # The process may exit at this very moment.
-    if ! { [ -n "$serving" ] && cp "/proc/$serving/root$(readlink "/proc/$serving/exe")" kube-apiserver &&
-      tr '\0' '\n' < "/proc/$serving/cmdline" > flags && [ -s flags ]; } 2> /dev/null; then serving=; fi
+    if ! { [ -n "$live_pid" ] && cp "/proc/$live_pid/root$(readlink "/proc/$live_pid/exe")" kube-apiserver &&
+      tr '\0' '\n' < "/proc/$live_pid/cmdline" > flags && [ -s flags ]; } 2> /dev/null; then live_pid=; fi
   fi
-  if [ -n "$serving" ]; then
+  if [ -n "$live_pid" ]; then
     program=$dir/kube-apiserver
   elif [ -s manifest ]; then
     mount_of kube-apiserver; program=$mount/usr/local/bin/kube-apiserver
     manifest_flags "$(known_as kube-apiserver)" > flags
   else
-    program=$(place_of kube-apiserver)
+    program=$(find_binary kube-apiserver)
     # The binary of a stopped service.
-    [ -n "$programs" ] || printf '%s' "$server_words" > flags
+    [ -n "$programs" ] || printf '%s' "$server_args" > flags
     [ ! -s flags ] || program=$(sed 1q flags)
   fi
   [ -x "$program" ] || { heading missing kube-apiserver; exit 0; }
-  kubectl=$(place_of kubectl) || { heading missing kubectl; exit 0; }
+  kubectl=$(find_binary kubectl) || { heading missing kubectl; exit 0; }
 }
+
+# Provide encryption.yaml, unless the user did. temporary_server.py uploads `keys-at` (the file's path on the host) and
+# `sockets` (a sed script that replaces KMS socket paths in the container with those on the host).
 find_keys() {
   # Use the running server's keys, or else the host file that its manifest refers to.
   keys=$(setting encryption-provider-config)
   if [ ! -f encryption.yaml ] && [ -n "$keys" ]; then
-    if [ -z "$serving" ] || ! cp "/proc/$serving/root$keys" encryption.yaml 2> /dev/null; then
+    if [ -z "$live_pid" ] || ! cp "/proc/$live_pid/root$keys" encryption.yaml 2> /dev/null; then
       [ ! -s keys-at ] || keys=$(cat keys-at)
       cp "$keys" encryption.yaml 2> said || { heading failed keys; body < said; exit 0; }
     fi
   fi
   if [ -f encryption.yaml ] && [ -f sockets ]; then sed -i -f sockets encryption.yaml; fi
 }
+
+# Write the configuration files, and choose a free `port`. `wall` is the command prefix that isolates the network.
 configure_server() {
   cat > egress.yaml << END
 apiVersion: apiserver.k8s.io/v1beta1
@@ -83,6 +92,8 @@ prepare_server() {
   configure_server
 }
 stop_server() { kill_server "$server"; unmount_images; }
+
+# Replace this shell with the API server. A new network namespace needs its loopback interface brought up first.
 serve() {
   for name in service-cluster-ip-range runtime-config feature-gates; do
     # Feature gates and APIs accumulate if their flag is repeated.
@@ -103,6 +114,8 @@ start_server() {
   serve "$@" > server.log 2>&1 < /dev/null &
   server=$!
 }
+
+# Run a command in the server's network namespace.
 next_to_server() {
   inside=; [ -z "$wall" ] || inside="nsenter --net=/proc/$server/ns/net"
   HOME=$dir nice -n 19 $inside "$@"

@@ -12,16 +12,18 @@ from orchestrator.shell import script
 
 _COUNT_KEYS = script(__file__, "count_keys.sh")
 #: The temporary etcd counts the keys below the largest prefixes.
-_PREFIXES = 5
+_MAX_PREFIXES = 5
 
 
 def compare_keys(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     """Restore a snapshot into a temporary etcd on a host, and compare the keys."""
-    answer = server.run_on_temporary_server(host, copy, location, _COUNT_KEYS, expected_keys(copy.snapshot))
-    return results.compare(copy.path.name, location.node, answer, copy.snapshot, copy.record)
+    output = server.run_on_temporary_server(host, copy, location, _COUNT_KEYS, expected_keys(copy.snapshot))
+    return results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
 
 
 def expected_keys(expected: Snapshot) -> list[str]:
-    """Return the arguments of `_COUNT_KEYS`. Only prefixes with a slash count, because leases may expire."""
+    """Return the arguments of count_keys.sh: the revision to hash, and the prefixes whose keys to count."""
     largest = sorted(expected.prefixes, key=lambda prefix: -expected.prefixes[prefix])
-    return [str(expected.revision), *[f"{name}/" for name in largest if name.startswith("/")][:_PREFIXES]]
+    # Only prefixes with a slash count, because leases may expire. This leaves out `(other)`.
+    prefixes = [f"{name}/" for name in largest if name.startswith("/")]
+    return [str(expected.revision), *prefixes[:_MAX_PREFIXES]]

@@ -1,6 +1,9 @@
-# The snapshot that with_etcd.sh serves, as the script before that one describes it. `dir` contains `snapshot.db`, and
-# `programs` lists directories with binaries, or is "" for the host's own. `trailer` (yes or no) says whether the snapshot
-# ends with a checksum. `memory` and `room` are the memory limits of etcd and of an API server.
+# Settings and helpers for a temporary etcd. A script calls `export_copy` to pass these settings to later scripts:
+#   dir       the working directory, which contains `snapshot.db`
+#   programs  directories with binaries, separated by colons; "" to use the host's own
+#   trailer   yes if the snapshot ends with a checksum, otherwise no
+#   memory    etcd's memory limit in bytes
+#   room      the API server's memory limit in bytes
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
 . ./maintenance/etcd/member.sh
@@ -10,16 +13,18 @@ export_copy() {
   export ORCHESTRATOR_COPY_DIRECTORY="$1" ORCHESTRATOR_COPY_PROGRAMS="$2" ORCHESTRATOR_COPY_TRAILER="$3"
   export ORCHESTRATOR_COPY_MEMORY="$4" ORCHESTRATOR_COPY_ROOM="$5"
 }
-place_of() {
-  place=
+# `find_binary NAME` prints a path from `programs` or from the host's etcd, and otherwise from PATH.
+find_binary() {
+  binary=
   if [ -n "$programs" ]; then
-    place=$(echo "$programs" | tr : '\n' | while read -r at; do [ ! -x "$at/$1" ] || echo "$at/$1"; done | sed 1q)
+    binary=$(echo "$programs" | tr : '\n' | while read -r at; do [ ! -x "$at/$1" ] || echo "$at/$1"; done | sed 1q)
   else
-    place=$(tool "$1")
+    binary=$(tool "$1")
   fi
-  if [ -n "$place" ]; then echo "$place"; else command -v "$1"; fi
+  if [ -n "$binary" ]; then echo "$binary"; else command -v "$1"; fi
 }
 clock() { date +%s.%N; }
+# Run etcdctl against the temporary etcd.
 ask_copy() { ./etcdctl --endpoints=unix://127.0.0.1:1 --command-timeout=60s "$@"; }
 # `tied` prints a prefix for a command that must die with this shell, and `limited BYTES` one that also throttles it.
 tied() { ! setpriv --pdeathsig KILL true 2> /dev/null || echo setpriv --pdeathsig KILL; }

@@ -1,3 +1,4 @@
+# Report the status, hash and key counts of the temporary etcd.
 # $1 the revision to hash; $2 … prefixes to count
 # Parameters: arguments...
 # Runs after: maintenance/etcd/with_member.sh

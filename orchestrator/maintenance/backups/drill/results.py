@@ -8,73 +8,76 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.sections import Section, sections
+from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import BackupError, BadUsage
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
 from orchestrator.maintenance.etcd import members as etcd
+from orchestrator.maintenance.etcd.hosts import parse_etcd_version
 from orchestrator.maintenance.snapshot_format.contents import OTHER, Kind
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build
 
 #: Kinds of which an API server deletes some objects when it starts: expired ones, and its own.
 #: Source: Kubernetes 1.37: its leases and APIServices, the defaults of priority and fairness, addresses of Services.
-_OWN = frozenset({"APIService", "Event", "FlowSchema", "IPAddress", "Lease", "PriorityLevelConfiguration"})
+_SERVER_MANAGED = frozenset({"APIService", "Event", "FlowSchema", "IPAddress", "Lease", "PriorityLevelConfiguration"})
 #: Kinds that an API server does not serve.
-_HIDDEN = frozenset({OTHER, "MasterLease", "PeerServerLease", "RangeAllocation"})
+_NOT_SERVED = frozenset({OTHER, "MasterLease", "PeerServerLease", "RangeAllocation"})
 #: The hint for objects that are encrypted at rest.
 KEYS = "pass the keys with --encryption-config FILE; a KMS plugin must be running on that host"
 _UNKNOWN = "the member's hash is unknown"
 _WEBHOOK = "conversion webhook"
 #: Source: k8s.io/apiserver 1.36, `storage/etcd3/store.go`: the error if a value cannot be decrypted.
 _CANNOT_DECRYPT = "unable to transform key"
-_RELEASE = re.compile(r'"gitVersion": *"([^"]+)"')
-_LOCKED = "keys"
+_GIT_VERSION = re.compile(r'"gitVersion": *"([^"]+)"')
+_KEYS_STAGE = "keys"
 #: The first word of a section `failed` -> the stage.
 _STAGES = {
     "restore": "restore",
     "start": "start",
-    _LOCKED: "reading the encryption keys",
+    _KEYS_STAGE: "reading the encryption keys",
     "server": "kube-apiserver",
 }
 
 
-def compare(name: str, node: str, answer: str, expected: Snapshot, record: Record | None) -> DrillResult:
+def compare(name: str, node: str, output: str, expected: Snapshot, record: Record | None) -> DrillResult:
     """Compare the keys of the temporary etcd with those of the snapshot.
 
     Encryption keys that an API server could not read are not an error of the snapshot: see `check_decryption`.
     """
-    parts = sections(answer)
+    parts = sections(output)
     where = node or "this machine"
-    check_programs(parts, where)
-    version = (re.search(r"etcd Version: (\S+)", parts.text("version")) or ["", ""])[1]
-    status, hashes = parts.text("status"), parts.text("hash")
+    require_binaries(parts, where)
+    version = parse_etcd_version(parts.text("version"))
+    status = parts.text("status")
+    hashes = parts.text("hash")
     hashed = etcd.parse_hashes(hashes)[0] if hashes else None
     incomparable = _why_incomparable(hashed, expected.revision, version, record)
     revision = etcd.parse_status(status)[0].revision if status else 0
-    counts = {s.words[0]: int(s.text) for s in parts.get("count", ()) if s.text.strip().isdigit()}
-    if failed := [s for s in parts.get("failed", ()) if s.words[0] != _LOCKED]:
-        wrong = [describe_failure(failed[0])]
+    counts = {
+        section.words[0]: int(section.text) for section in parts.get("count", ()) if section.text.strip().isdigit()
+    }
+    if failed := [section for section in parts.get("failed", ()) if section.words[0] != _KEYS_STAGE]:
+        problems = [describe_failure(failed[0])]
     elif "ended" not in parts:
-        wrong = ["the script did not finish"]
+        problems = ["the script did not finish"]
     else:
-        wrong = _differences(revision, counts, expected, version)
+        problems = _differences(revision, counts, expected, version)
         if record and record.hashed and not incomparable and hashed and hashed.hash != record.hashed.value:
-            wrong.append(
+            problems.append(
                 f"at revision {expected.revision} the keys have the hash {hashed.hash:x}, "
                 f"but {record.hashed.value:x} on the member on {record.node}"
             )
-    times = {name: float(parts.text(name) or 0.0) for name in ("began", "restored", "started")}
     return build(
         DrillResult,
         snapshot=name,
         where=where,
         etcd_version=version,
-        ok=not wrong,
-        wrong=wrong,
-        restore_s=max(0.0, times["restored"] - times["began"]),
-        start_s=max(0.0, times["started"] - times["restored"]),
+        ok=not problems,
+        wrong=problems,
+        restore_s=_seconds_between(parts, "began", "restored"),
+        start_s=_seconds_between(parts, "restored", "started"),
         revision=revision,
         hash=hashed.hash if hashed else 0,
         counts=counts,
@@ -82,6 +85,11 @@ def compare(name: str, node: str, answer: str, expected: Snapshot, record: Recor
         incomparable=incomparable,
         api_server=None,
     )
+
+
+def _seconds_between(parts: Sections, start: str, end: str) -> float:
+    """Return the time between two sections that contain timestamps; 0 if the script did not reach `end`."""
+    return max(0.0, float(parts.text(end) or 0.0) - float(parts.text(start) or 0.0))
 
 
 def _why_incomparable(hashed: etcd.MemberHash | None, revision: int, version: str, record: Record | None) -> str:
@@ -101,22 +109,23 @@ def _why_incomparable(hashed: etcd.MemberHash | None, revision: int, version: st
 
 
 def _differences(revision: int, counts: Mapping[str, int], expected: Snapshot, version: str) -> list[str]:
-    wrong = []
+    problems = []
     if revision < expected.revision:
-        wrong.append(f"etcd has revision {revision}, but the snapshot has {expected.revision}")
+        problems.append(f"etcd has revision {revision}, but the snapshot has {expected.revision}")
     wanted = {"all": expected.keys, **{f"{name}/": count for name, count in expected.prefixes.items()}}
-    wrong += [
-        f"{n}: {count} keys, but {wanted[n]} in the snapshot" for n, count in counts.items() if count != wanted[n]
-    ]
-    storage, program = parse(expected.storage or "3.5.0"), parse(version)
-    if storage and program and program.line < storage.line:
-        wrong.append(f"etcd {version} is older than the data format, {expected.storage}")
+    for prefix, count in counts.items():
+        if count != wanted[prefix]:
+            problems.append(f"{prefix}: {count} keys, but {wanted[prefix]} in the snapshot")
+    storage = parse(expected.storage or "3.5.0")
+    binary = parse(version)
+    if storage and binary and binary.line < storage.line:
+        problems.append(f"etcd {version} is older than the data format, {expected.storage}")
     if "all" not in counts:
-        wrong.append("the keys could not be counted")
-    return wrong
+        problems.append("the keys could not be counted")
+    return problems
 
 
-def check_programs(parts: Mapping[str, list[Section]], where: str) -> None:
+def require_binaries(parts: Mapping[str, list[Section]], where: str) -> None:
     if "missing" not in parts:
         return
     binary = parts["missing"][0].words[0]
@@ -130,7 +139,7 @@ def check_programs(parts: Mapping[str, list[Section]], where: str) -> None:
 
 def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
     """Raise BackupError if the encryption keys could not be read. This is not an error of the snapshot."""
-    if "failed" in parts and parts["failed"][0].words[0] == _LOCKED:
+    if "failed" in parts and parts["failed"][0].words[0] == _KEYS_STAGE:
         raise BackupError(f"on {where}: {describe_failure(parts['failed'][0])}", remedy=KEYS)
 
 
@@ -144,45 +153,45 @@ def describe_failure(section: Section) -> str:
 
 def objects_by_resource(kinds: Sequence[Kind]) -> dict[str, int]:
     """Return the number of objects of each resource that an API server serves."""
-    return {_resource(kind): kind.objects for kind in kinds if kind.kind not in _HIDDEN}
+    return {_resource(kind): kind.objects for kind in kinds if kind.kind not in _NOT_SERVED}
 
 
 def _resource(kind: Kind) -> str:
     return f"{kind.resource}.{kind.group}" if kind.group else kind.resource
 
 
-def add_api_server(result: DrillResult, answer: str, kinds: Sequence[Kind]) -> DrillResult:
+def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> DrillResult:
     """Compare the objects that the API server read with the kinds in the snapshot, and add them to the result."""
     # The API server may have more objects than the snapshot, because it creates those that it needs.
     if result.wrong:
         return result
-    parts = sections(answer)
+    parts = sections(output)
     if "listed" not in parts:
         return replace(result, wrong=["the API server did not finish"], ok=False)
-    expected, own = objects_by_resource(kinds), {_resource(kind) for kind in kinds if kind.kind in _OWN}
-    counts = {s.words[0]: int(s.words[1]) for s in parts.get("read", ())}
+    expected = objects_by_resource(kinds)
+    server_managed = {_resource(kind) for kind in kinds if kind.kind in _SERVER_MANAGED}
+    counts = {section.words[0]: int(section.words[1]) for section in parts.get("read", ())}
     served = {_served_resource(line) for line in parts.text("served").splitlines()}
-    failed = {s.words[0]: " ".join(s.text.split())[-300:] for s in parts.get("unread", ())}
+    failed = {section.words[0]: " ".join(section.text.split())[-300:] for section in parts.get("unread", ())}
+    # These resources cannot be read on a temporary server, but they are not damaged.
     unread = {name: "their API is not served" for name in expected if name not in served}
     unread |= {name: "their conversion webhook is needed" for name, error in failed.items() if _WEBHOOK in error}
-    lost = {name: error for name, error in failed.items() if name not in unread}
-    missing = [
-        f"{name}: {counts[name]} objects, but {number} in the snapshot"
-        for name, number in expected.items()
-        if name in counts and name not in own and counts[name] < number
-    ]
-    missing += [f"{name}: not read" for name in expected if name not in {*counts, *unread, *failed}]
-    times = {name: float(parts.text(name) or 0.0) for name in ("server-began", "ready", "listed")}
+    problems = [f"{name} could not be read: {error}" for name, error in failed.items() if name not in unread]
+    for name, number in expected.items():
+        if name in counts and name not in server_managed and counts[name] < number:
+            problems.append(f"{name}: {counts[name]} objects, but {number} in the snapshot")
+    accounted_for = {*counts, *unread, *failed}
+    problems += [f"{name}: not read" for name in expected if name not in accounted_for]
+    version = _GIT_VERSION.search(parts.text("kubernetes"))
     server = ApiServerShape(
-        version=(_RELEASE.search(parts.text("kubernetes")) or ["", ""])[1],
-        start_s=max(0.0, times["ready"] - times["server-began"]),
-        read_s=max(0.0, times["listed"] - times["ready"]),
+        version=version[1] if version else "",
+        start_s=_seconds_between(parts, "server-began", "ready"),
+        read_s=_seconds_between(parts, "ready", "listed"),
         objects=sum(counts.values()),
         counts=counts,
         unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in unread.items()},
     )
-    wrong = [*(f"{name} could not be read: {error}" for name, error in lost.items()), *missing]
-    return replace(result, wrong=wrong, ok=not wrong, api_server=server)
+    return replace(result, wrong=problems, ok=not problems, api_server=server)
 
 
 def only_encrypted(result: DrillResult) -> bool:
@@ -201,11 +210,13 @@ def summary(result: DrillResult) -> str:
     """Return the result in one line."""
     if result.wrong:
         return "; ".join(result.wrong)
-    keys, took_s = result.counts.get("all", 0), result.restore_s + result.start_s
+    keys = result.counts.get("all", 0)
+    took_s = result.restore_s + result.start_s
     text = f"etcd {result.etcd_version} started in {took_s:.1f}s with revision {result.revision} and {keys} keys"
     if not result.incomparable:
         text += "; the hash matches the member's"
     if server := result.api_server:
-        objects, took_s = f"{server.objects} objects of {len(server.counts)} kinds", server.start_s + server.read_s
+        objects = f"{server.objects} objects of {len(server.counts)} kinds"
+        took_s = server.start_s + server.read_s
         text += f"; kube-apiserver {server.version} read {objects} in another {took_s:.1f}s"
     return text

@@ -1,5 +1,5 @@
 # `serve_api` starts the API server of `api_server.sh`, without webhooks and policies, and waits until it serves all
-# kinds.
+# kinds. It saves standard input as the file `input`, and the output of `kubectl api-resources` as `kinds`.
 . ./maintenance/backups/drill/api_server.sh
 # Converting a custom resource from its stored version to the requested one may need a webhook. No webhook is reachable
 # here, so the request is repeated with the stored version, which the error contains.
@@ -18,17 +18,18 @@ serve_api() {
   # Do not wait for its caches or KMS plugins. If Secrets cannot be decrypted, their cache never fills, but everything
   # else can still be read. A request for Secrets then returns the error.
   # Source: k8s.io/apiserver 1.37, `server/options/encryptionconfig`: KMS v2 plugins share one check; v1 has one each.
-  unasked='exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0&exclude=kms-provider-1'
+  skipped_checks='exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0&exclude=kms-provider-1'
   n=0
-  until k --request-timeout=5s get --raw "/readyz?$unasked" > said 2>&1; do
+  until k --request-timeout=5s get --raw "/readyz?$skipped_checks" > readiness 2>&1; do
     n=$((n + 1))
     if [ "$n" -ge 480 ] || ! kill -0 "$server" 2> /dev/null; then
-      heading failed server; { grep -E '^[EF][0-9]|^[Ee]rror' server.log || cat said; } | tail -n 5 | body; exit 0
+      heading failed server; { grep -E '^[EF][0-9]|^[Ee]rror' server.log || cat readiness; } | tail -n 5 | body; exit 0
     fi
     sleep 0.25
   done
   # Custom resources are served some time after it is ready; never if their CRD is not established.
   n=0
+  # awk prints the CRDs in `definitions` whose NAME.GROUP is not in `kinds` yet.
   until k api-resources --verbs=list --no-headers 2> /dev/null | sed -e 's/  */ /g' > kinds &&
     [ -z "$(awk 'FNR == NR { g = $(NF - 2); sub("/.*", "", g); s[$1 "." g]; next } !($1 in s)' kinds definitions)" ]; do
     n=$((n + 1)); [ "$n" -lt 60 ] || break

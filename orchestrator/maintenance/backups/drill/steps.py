@@ -22,7 +22,7 @@ from orchestrator.maintenance.snapshot_format.snapshot import examine
 class DrillSnapshot(Converge):
     """Restore the snapshot into a temporary etcd on its node, and write the result into its record.
 
-    A failed drill does not fail this step, so the snapshot is still stored: see `backup.steps.CheckComplete`.
+    A failed drill does not fail this step, so the snapshot is still stored: see `backups.steps.CheckComplete`.
     """
 
     name = "etcd.drill"
@@ -49,10 +49,14 @@ class DrillSnapshot(Converge):
         drill = None
         try:
             result = compare_keys(writer.host(step.node), copy, ServerLocation(step.node))
-            text, ok, remedy = summary(result), result.ok, f"check etcd's health: {suggest.orchestrator('etcd status')}"
+            text = summary(result)
+            ok = result.ok
+            remedy = f"check etcd's health: {suggest.orchestrator('etcd status')}"
             drill = Drill(at=self.clock.wall(), ok=ok, where=step.node, text=text)
         except OrchestratorError as err:  # says nothing about the snapshot
-            text, ok, remedy = str(err), False, err.remedy
+            text = str(err)
+            ok = False
+            remedy = err.remedy
         if not ok:
             save_problem(path, f"the drill on {step.node} failed: {text}", remedy)
         write_record(path, msgspec.structs.replace(record, drill=drill))

@@ -18,6 +18,7 @@ from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 from orchestrator.shell import invocation, script
 
+_MIB = 1 << 20
 #: For the upload of a large snapshot, and for the whole script.
 SEND_S = SERVE_S = 1800.0
 
@@ -32,10 +33,10 @@ class ServerLocation:
     """The machine and the binaries of a temporary server."""
 
     node: str = ""  # the node whose host and binaries are used. "" is the node where the snapshot was taken
-    here: bool = False
+    here: bool = False  # run on this machine instead of a node
     #: Directories on this machine with etcd, etcdctl and etcdutl, and for an API server kube-apiserver and kubectl.
     #: Other binaries come from PATH.
-    programs: tuple[Path, ...] = ()
+    binary_dirs: tuple[Path, ...] = ()
     #: The EncryptionConfiguration of the snapshot's objects. None means that of the host's API server, even a
     #: stopped one.
     encryption: Path | None = None
@@ -62,7 +63,7 @@ def resolve_location(
 
 
 def definitions(copy: VerifiedSnapshot) -> list[str]:
-    """List the CustomResourceDefinitions of a snapshot, as lines of the file `input` of `run_on_temporary_server`."""
+    """List the CustomResourceDefinitions of a snapshot, as `input_lines` for `run_on_temporary_server`."""
     prefix = f"{ROOT}apiextensions.k8s.io/customresourcedefinitions/".encode()
     crds = entries(copy.path, trailer=copy.trailer, prefix=prefix)
     return [f"definition {parse_key(entry.key).name}" for entry in crds]
@@ -73,35 +74,43 @@ def run_on_temporary_server(
     copy: VerifiedSnapshot,
     location: ServerLocation,
     job: str,
-    words: Sequence[str],
-    lines: Sequence[str] | None = None,
+    arguments: Sequence[str],
+    input_lines: Sequence[str] | None = None,
 ) -> str:
-    """Run a script that runs after with_etcd.sh, and return its output: sections, the first about etcd's start.
+    """Run the script `job` against a temporary etcd, and return its output: sections, the first about etcd's start.
 
-    A script that needs serve_api.sh has `lines` as the file `input`: it waits for the CustomResourceDefinitions in
-    lines that begin with `definition`. The output may then contain Secrets.
+    The script must declare that it runs after with_etcd.sh. If it starts an API server, pass `input_lines`, which
+    become its standard input. serve_api.sh waits for the CRDs that `definitions` lists there. The output of such a
+    script may contain Secrets.
     """
-    here, api_server = location.here, lines is not None
+    here = location.here
+    api_server = input_lines is not None
     files = _api_server_files(host, location) if api_server else {}
     parent = str(default_directory() / STAGING) if here else STATE
-    owner, directory = "" if here else "root:root", f"{parent}/served-{secrets.token_hex(6)}"
-    size = copy.snapshot.size_bytes
-    programs, trailer = ":".join(map(str, location.programs)), "yes" if copy.trailer else "no"
-    memory, room = str(4 * size + (512 << 20)), str(2 * size + (1 << 30))
+    owner = "" if here else "root:root"
+    directory = f"{parent}/served-{secrets.token_hex(6)}"
+    etcd_memory_bytes = 4 * copy.snapshot.size_bytes + 512 * _MIB
+    api_server_memory_bytes = 2 * copy.snapshot.size_bytes + 1024 * _MIB
     argv = invocation(
-        job, directory=directory, programs=programs, trailer=trailer, memory=memory, room=room, arguments=words
+        job,
+        directory=directory,
+        programs=":".join(map(str, location.binary_dirs)),
+        trailer="yes" if copy.trailer else "no",
+        memory=str(etcd_memory_bytes),
+        room=str(api_server_memory_bytes),
+        arguments=arguments,
     )
-    stdin = "".join(f"{line}\n" for line in lines or ()).encode()
+    stdin = "".join(f"{line}\n" for line in input_lines or ()).encode()
     make_directory = invocation(_MAKE_DIRECTORY, parent=parent, directory=directory)
     check_result(host, host.run(make_directory, timeout_s=30.0, sudo=not here))
     try:
         host.send(copy.path, f"{directory}/snapshot.db", mode=0o600, owner=owner, timeout_s=SEND_S)
         for name, content in files.items():
             host.write(f"{directory}/{name}", content, mode=0o600, owner=owner, timeout_s=30.0)
-        done = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=not here, private=api_server)
+        result = host.run(argv, timeout_s=SERVE_S, stdin=stdin, sudo=not here, private=api_server)
     finally:
         host.run(["rm", "-rf", "--", directory], timeout_s=60.0, sudo=not here, repeatable=True)
-    return done.stdout.decode(errors="replace")
+    return result.stdout.decode(errors="replace")
 
 
 def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
@@ -115,9 +124,9 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
                 f"cannot read {location.encryption}: {err.strerror}",
                 remedy="pass the API server's EncryptionConfiguration; the recovery set contains it",
             ) from err
-    if not location.programs:
-        done = host.run(invocation(MANIFEST), timeout_s=30.0, sudo=not location.here, repeatable=True)
-        text = check_result(host, done).text
+    if not location.binary_dirs:
+        result = host.run(invocation(MANIFEST), timeout_s=30.0, sudo=not location.here, repeatable=True)
+        text = check_result(host, result).text
         files["manifest"] = text.encode()
         files["keys-at"] = recovery_set.encryption_config_path(text).encode()
         files["sockets"] = recovery_set.kms_socket_script(text).encode()
@@ -130,5 +139,7 @@ def _new_key() -> bytes:
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
 
-    form = (serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
-    return ec.generate_private_key(ec.SECP256R1()).private_bytes(*form)
+    key = ec.generate_private_key(ec.SECP256R1())
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
+    )

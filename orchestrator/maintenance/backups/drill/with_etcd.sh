@@ -18,11 +18,15 @@ unset ETCDCTL_API
 etcd=
 at_exit 'kill_server "$etcd"; cd /; unmount_images; rm -rf -- "$dir"'
 cd "$dir" || exit
+
+# Lock this directory, and delete the unlocked ones that killed drills left more than an hour ago.
 if command -v flock > /dev/null; then
   exec 9< "$dir"; flock -n 9
   find "$(dirname -- "$dir")" -mindepth 1 -maxdepth 1 -type d -name 'served-*' -mmin +60 \
     -exec flock -n '{}' rm -rf -- '{}' ';'
 fi
+
+# Copy the binaries here.
 if [ -n "$programs" ]; then
   restore_tool=$(echo "$programs" | tr : '\n' | while read -r at; do bundled_restore_tool "$at"; done | sed 1q)
 else
@@ -30,20 +34,24 @@ else
   export ORCHESTRATOR_MEMBER_ROOT="$root"
 fi
 for name in etcd etcdctl etcdutl; do
-  if [ "$name" = etcdutl ]; then program=${restore_tool:-$(command -v etcdutl)}; else program=$(place_of "$name"); fi
-  [ -n "$program" ] || { heading missing "$name"; exit 0; }
-  cp "$program" "$dir/$name" || exit
+  if [ "$name" = etcdutl ]; then binary=${restore_tool:-$(command -v etcdutl)}; else binary=$(find_binary "$name"); fi
+  [ -n "$binary" ] || { heading missing "$name"; exit 0; }
+  cp "$binary" "$dir/$name" || exit
 done
 heading version; ./etcd --version | body
 heading tool; ./etcdutl version | body
+
+# Restore the snapshot.
 skip=; [ "$trailer" = yes ] || skip=--skip-hash-check
 heading began; clock | body
 nice -n 19 ./etcdutl snapshot restore snapshot.db --data-dir data --name drill \
   --initial-cluster drill=http://127.0.0.1:2 \
-  --initial-advertise-peer-urls http://127.0.0.1:2 --initial-cluster-token "drill-$$" $skip > said 2>&1 ||
-  { heading failed restore; tail -n 5 said | body; exit 0; }
+  --initial-advertise-peer-urls http://127.0.0.1:2 --initial-cluster-token "drill-$$" $skip > restore.log 2>&1 ||
+  { heading failed restore; tail -n 5 restore.log | body; exit 0; }
 rm -f snapshot.db
 heading restored; clock | body
+
+# Start etcd, and wait until it is healthy.
 $(limited "$memory") ./etcd --name drill --data-dir data --listen-client-urls unix://127.0.0.1:1 \
   --advertise-client-urls unix://127.0.0.1:1 --listen-peer-urls unix://127.0.0.1:2 \
   --initial-advertise-peer-urls http://127.0.0.1:2 --listen-metrics-urls unix://127.0.0.1:3 \

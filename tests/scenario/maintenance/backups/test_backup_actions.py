@@ -649,7 +649,7 @@ def test_pre_upgrade_snapshot_is_kept_until_the_upgrade_completes(world, unfinis
     stored(world)
     stage = stage_of(world, "etcd.retain", keep="last=1", unfinished=unfinished)
 
-    assert sum(len(going) for going in stage.facts().going.values()) == goes
+    assert sum(len(going) for going in stage.facts().to_delete.values()) == goes
 
 
 def test_destinations_are_not_asked_before_there_is_a_new_snapshot(world):
@@ -695,7 +695,7 @@ def test_a_destination_that_is_one_file_is_not_evaluated(world):
     taken(world)
     plan = world.backup(destinations=(str(world.destination("a") / "x.db"),), keep="last=1")
 
-    assert Stage(world, "etcd.retain", "cp-1", plan=plan).facts().going == {}
+    assert Stage(world, "etcd.retain", "cp-1", plan=plan).facts().to_delete == {}
 
 
 # ---- etcd.supersede ---------------------------------------------------------------------------------------------

@@ -75,11 +75,11 @@ def test_routine_changes_are_listed_on_request():
 
 
 def test_a_long_list_ends_with_how_many_more_there_are():
-    shown = table(most=2)
+    shown = table(max_changes=2)
 
     assert "3 more" in shown
     assert "1 created, 1 deleted, 3 changed" in shown
-    assert "... and" not in table(most=5)
+    assert "... and" not in table(max_changes=5)
 
 
 def test_warnings_come_first():
@@ -322,7 +322,7 @@ def surveyed(*members, leader=1, well=(1, 2, 3), external=""):
     ],
 )
 def test_live_diff_prefers_a_healthy_follower(found, node):
-    assert command.healthy(found) == node
+    assert command.healthy_node(found) == node
 
 
 @pytest.mark.parametrize(
@@ -334,7 +334,7 @@ def test_live_diff_prefers_a_healthy_follower(found, node):
 )
 def test_live_diff_needs_a_healthy_member(found, why):
     with pytest.raises(Refused, match=why):
-        command.healthy(found)
+        command.healthy_node(found)
 
 
 @pytest.fixture

@@ -466,9 +466,9 @@ def test_interrupt_during_encryption_is_not_masked(key, tmp_path, failure):
 
     with (
         pytest.raises(type(failure)),
-        module._WrittenFile(tmp_path / "s") as sink,
+        module._OutputFile(tmp_path / "s") as sink,
     ):
-        module._encrypt(module._Pieces(pieces()), sink, [module.parse_recipient(key.public)], tmp_path)
+        module._encrypt(module._IteratorReader(pieces()), sink, [module.parse_recipient(key.public)], tmp_path)
 
     assert not (tmp_path / "s").exists()
 

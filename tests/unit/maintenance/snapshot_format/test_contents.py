@@ -181,7 +181,7 @@ def test_more_namespaces_than_any_cluster_has_are_counted_together(saved):
     for number in range(5):
         keys.put(b"/registry/pods/ns-%d/b" % number, b"")
 
-    [pods] = count_objects(saved(keys), max_places=2).kinds
+    [pods] = count_objects(saved(keys), max_namespaces=2).kinds
 
     assert pods.namespaces == {"ns-0": 1, "ns-1": 1, OTHER: 3}
 
