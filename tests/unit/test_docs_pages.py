@@ -128,7 +128,7 @@ def test_documented_policies_are_valid_and_cover_every_keyword():
     [table] = re.findall(r"\| rule \|.*?\n\n", ETCD, re.DOTALL)
 
     assert all(retention.parse(one or other) for one, other in policies)
-    assert set(re.findall(r"`([a-z-]+)=", table)) == set(retention._WORDS)
+    assert set(re.findall(r"`([a-z-]+)=", table)) == set(retention._RULES)
 
 
 def test_documented_metrics_match_the_written_ones():
