@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -64,15 +64,22 @@ class StoredExport:
 
     record: ExportRecord
     url: str  # of the directory that has it
-    wrong: str = ""  # how the archive differs from the record; "" if it has the right size
+    problem: str | None = None  # how the archive differs from the record
+
+
+class ReadFailure(NamedTuple):
+    """A destination or a record that could not be read."""
+
+    url: str
+    error: OrchestratorError
 
 
 @dataclass(frozen=True, slots=True)
 class ExportCatalogue:
-    """The exports of all destinations, newest first."""
+    """The exports of one or more destinations."""
 
     exports: tuple[StoredExport, ...]
-    failed: tuple[tuple[str, OrchestratorError], ...]  # destination or record -> why it could not be read
+    failed: tuple[ReadFailure, ...]
 
 
 def open_store(repository: Repository, url: str) -> Store:
@@ -95,23 +102,25 @@ def cluster_id(app: Connection) -> str:
 
 
 def read(repository: Repository) -> ExportCatalogue:
-    """Read the records of all destinations."""
+    """Read the records of all destinations, newest first."""
     exports: list[StoredExport] = []
-    failed: list[tuple[str, OrchestratorError]] = []
+    failed: list[ReadFailure] = []
     for url in repository.urls:
         try:
-            found, unread = _read(open_store(repository, url))
-            exports += found
-            failed += unread
+            catalogue = _read_store(open_store(repository, url))
+            exports += catalogue.exports
+            failed += catalogue.failed
         except DESTINATION_ERRORS as err:
-            failed.append((url, err))
-    return ExportCatalogue(tuple(sorted(exports, key=lambda e: (-e.record.at, e.record.name))), tuple(failed))
+            failed.append(ReadFailure(url, err))
+    return ExportCatalogue(
+        tuple(sorted(exports, key=lambda export: (-export.record.at, export.record.name))), tuple(failed)
+    )
 
 
-def _read(store: ReadOnlyStore) -> tuple[list[StoredExport], list[tuple[str, OrchestratorError]]]:
+def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
     sizes = {file.name: file.size_bytes for file in store.names()}
 
-    def read_record(name: str) -> StoredExport | tuple[str, OrchestratorError]:
+    def read_record(name: str) -> StoredExport | ReadFailure:
         where = f"{store.url}/{name}"
         try:
             record = decode_as(ExportRecord, store.get_bytes(name), where, "an export")
@@ -121,14 +130,17 @@ def _read(store: ReadOnlyStore) -> tuple[list[StoredExport], list[tuple[str, Orc
                     f"{where} refers to files that do not belong to it", remedy="find out what wrote that file"
                 )
         except SnapshotInvalid as err:
-            return where, err
+            return ReadFailure(where, err)
         size_bytes = sizes.get(record.data.file)
-        wrong = "" if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or truncated"
-        return StoredExport(record, store.url, wrong)
+        problem = None if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or truncated"
+        return StoredExport(record, store.url, problem)
 
     with ThreadPoolExecutor(AT_ONCE, "exports") as pool:
         results = list(pool.map(read_record, [name for name in sizes if name.endswith(RECORD)]))
-    return [r for r in results if isinstance(r, StoredExport)], [r for r in results if isinstance(r, tuple)]
+    return ExportCatalogue(
+        exports=tuple(result for result in results if isinstance(result, StoredExport)),
+        failed=tuple(result for result in results if isinstance(result, ReadFailure)),
+    )
 
 
 def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
@@ -137,13 +149,19 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     exports = list(catalogue.exports)
     if name == "last":
         # A time in the future comes from a wrong clock.
-        own, now = cluster_id(app), app.clock.wall()
-        exports = [e for e in exports if e.record.cluster_id == own and e.record.at <= now and not e.wrong]
-        exports = ([e for e in exports if e.record.complete] or exports)[:1]
+        this_cluster = cluster_id(app)
+        now = app.clock.wall()
+        exports = [
+            export
+            for export in exports
+            if export.record.cluster_id == this_cluster and export.record.at <= now and not export.problem
+        ]
+        complete = [export for export in exports if export.record.complete]
+        exports = (complete or exports)[:1]
     else:
-        exact = [e for e in exports if e.record.name == name]
-        exports = exact or [e for e in exports if e.record.name.startswith(name)]
-    names = list(dict.fromkeys(e.record.name for e in exports))
+        exact = [export for export in exports if export.record.name == name]
+        exports = exact or [export for export in exports if export.record.name.startswith(name)]
+    names = list(dict.fromkeys(export.record.name for export in exports))
     if not names:
         unread = "".join(f"; {err}" for _, err in catalogue.failed)
         what = "no export of this cluster" if name == "last" else f"{name} is not a local file, and no such export was"
@@ -153,7 +171,7 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
         )
     if len(names) > 1:
         raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
-    return next((e for e in exports if not e.wrong), exports[0])
+    return next((export for export in exports if not export.problem), exports[0])
 
 
 @contextlib.contextmanager
@@ -164,14 +182,15 @@ def open_export(
 
     `source` is a local file or directory, and otherwise the name of an export at a destination, as for `_find`.
     """
-    local = not source or "/" in source or Path(source).exists()
-    if local and not source.endswith(f"{ARCHIVE}.age"):
+    is_local = not source or "/" in source or Path(source).exists()
+    if is_local and not source.endswith(f"{ARCHIVE}.age"):
         yield Path(source)
         return
     with temp_directory() as directory:
-        path = Path(source) if local else _fetch(app, source, destinations, identities, directory)
+        path = Path(source) if is_local else _fetch(app, source, destinations, identities, directory)
         if path.suffix == ".age":
-            path, encrypted = directory / path.stem, path
+            encrypted = path
+            path = directory / encrypted.stem
             encryption.unpack(encrypted, path, compressed=False, identities=identities)
         yield path
 
@@ -182,9 +201,9 @@ def _fetch(
     repository = Repository(app, destinations)
     stored = _find(app, repository, name)
     record = stored.record
-    if stored.wrong:
+    if stored.problem:
         raise SnapshotInvalid(
-            f"{stored.url}: {stored.wrong}", remedy=f"use another export: {suggest.orchestrator('resources list')}"
+            f"{stored.url}: {stored.problem}", remedy=f"use another export: {suggest.orchestrator('resources list')}"
         )
     if record.recipients and not identities:
         raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
@@ -201,11 +220,15 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
     An incomplete or damaged export never displaces a complete one.
     """
     store.tidy(_LEFTOVER_S, now)
-    exports = [e for e in _read(store)[0] if (e.record.cluster_id, e.record.series) == (new.cluster_id, new.series)]
-    good = {e.record.name for e in exports if e.record.complete and not e.wrong}
-    decisions = retention.evaluate([_as_snapshot(e.record) for e in exports], policy, now, good=good)
+    exports = [
+        export
+        for export in _read_store(store).exports
+        if (export.record.cluster_id, export.record.series) == (new.cluster_id, new.series)
+    ]
+    good = {export.record.name for export in exports if export.record.complete and not export.problem}
+    decisions = retention.evaluate([_as_snapshot(export.record) for export in exports], policy, now, good=good)
     expired = {result.record.name for result in decisions if not result.keep}
-    for record in (e.record for e in exports if e.record.name in expired):
+    for record in (export.record for export in exports if export.record.name in expired):
         store.remove(record.data.file)
         store.remove(record.name + RECORD)  # last, so that a partly deleted export is deleted later
     return tuple(sorted(expired))
@@ -214,6 +237,19 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
 def _as_snapshot(record: ExportRecord) -> Record:
     """Return an export in the form that retention needs. All have the same cluster and options."""
     return Record(
-        name=record.name, at=record.at, data=record.data, reason="manual", cluster="", cluster_id="", ca_sha256="",
-        node="", etcd="", kubernetes="", revision=0, keys=0, size_bytes=0, sha256="", members=(),
-    )  # fmt: skip
+        name=record.name,
+        at=record.at,
+        data=record.data,
+        reason="manual",
+        cluster="",
+        cluster_id="",
+        ca_sha256="",
+        node="",
+        etcd="",
+        kubernetes="",
+        revision=0,
+        keys=0,
+        size_bytes=0,
+        sha256="",
+        members=(),
+    )

@@ -59,7 +59,8 @@ class Difference:
 
 def key_of(manifest: Mapping[str, Any]) -> ObjectKey:
     """Return the key of an object."""
-    metadata, group = manifest["metadata"], manifest["apiVersion"].rpartition("/")[0]
+    metadata = manifest["metadata"]
+    group = manifest["apiVersion"].rpartition("/")[0]
     return ObjectKey(metadata.get("namespace") or "", group, manifest["kind"], metadata["name"])
 
 
@@ -69,34 +70,42 @@ def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, An
     If an object appears twice, the last one wins, as with `kubectl apply`.
     """
     old = {key_of(manifest): _json(manifest) for manifest in before}
-    found: set[ObjectKey] = set()
+    new_keys: set[ObjectKey] = set()
     changed: dict[ObjectKey, tuple[FieldChange, ...]] = {}
     not_compared = 0
     for manifest in after:
         key = key_of(manifest)
-        found.add(key)
+        new_keys.add(key)
         changed.pop(key, None)
         text = old.get(key)
         if text is None:
             continue
         former = json.loads(text)
         if LEFT_OUT in former or LEFT_OUT in manifest:
-            known = [_outline(former), _outline(manifest)]
-            shared = known[0].keys() & known[1].keys()
-            not_compared += "encrypted" not in shared
-            former, manifest = ({name: part[name] for name in shared} for part in known)  # noqa: PLW2901
-        if changes := tuple(compare_objects(former, manifest, secret=(key.group, key.kind) == ("", "Secret"))):
+            former, current = _comparable_outlines(former, manifest)
+            if "encrypted" not in current:
+                not_compared += 1
+        else:
+            current = manifest
+        is_secret = key.group == "" and key.kind == "Secret"
+        if changes := tuple(compare_objects(former, current, secret=is_secret)):
             changed[key] = changes
-    added, removed = sorted(found - old.keys()), sorted(old.keys() - found)
+    added = sorted(new_keys - old.keys())
+    removed = sorted(old.keys() - new_keys)
     return Difference(tuple(added), tuple(removed), dict(sorted(changed.items())), not_compared)
 
 
-def implied_namespaces(found: Difference) -> dict[ObjectKey, str]:
+def implied_namespaces(difference: Difference) -> dict[ObjectKey, str]:
     """Return the namespaces of objects that one side has without a namespace, and the other side in a single one."""
-    placed: dict[ObjectKey, list[str]] = {}
-    for key in (*found.added, *found.removed):
-        placed.setdefault(replace(key, namespace=""), []).append(key.namespace)
-    return {key: max(places) for key, places in placed.items() if len(places) == 2 and "" in places}
+    namespaces_by_key: dict[ObjectKey, list[str]] = {}
+    for key in (*difference.added, *difference.removed):
+        namespaces_by_key.setdefault(replace(key, namespace=""), []).append(key.namespace)
+    # Of "" and a namespace, `max` returns the namespace.
+    return {
+        key: max(namespaces)
+        for key, namespaces in namespaces_by_key.items()
+        if len(namespaces) == 2 and "" in namespaces
+    }
 
 
 def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secret: bool) -> Iterator[FieldChange]:
@@ -106,9 +115,23 @@ def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secr
         if path == ("spec", "healthCheckNodePort") and None in (old, new) and before.get("kind") == "Service":
             continue
         if secret and any(path[: len(part)] == part for part in _SECRET_PARTS):
-            yield FieldChange(_join(path), old and "", new and "", secret=True)
+            yield FieldChange(_format_path(path), _redact(old), _redact(new), secret=True)
         else:
-            yield FieldChange(_join(path), old, new)
+            yield FieldChange(_format_path(path), old, new)
+
+
+def _redact(value: str | None) -> str | None:
+    return None if value is None else ""
+
+
+def _comparable_outlines(
+    before: Mapping[str, Any], after: Mapping[str, Any]
+) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    """Reduce two versions of a Secret to what is known about both."""
+    old = _outline(before)
+    new = _outline(after)
+    shared = old.keys() & new.keys()
+    return {name: old[name] for name in shared}, {name: new[name] for name in shared}
 
 
 def _outline(secret: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -128,22 +151,37 @@ def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str 
                 yield (*path, key), _json(before[key]), None
             else:
                 yield from _compare(before[key], after[key], (*path, key))
-    elif (texts := (_json(before), _json(after)))[0] != texts[1]:
-        yield path, *texts
+    else:
+        old = _json(before)
+        new = _json(after)
+        if old != new:
+            yield path, old, new
 
 
 def _as_maps(*lists: list[Any]) -> Iterator[dict[str, Any]]:
     """Turn two lists into maps: by item name if the items have names, as containers do, or else by index."""
-    names = [[item.get("name") if isinstance(item, dict) else None for item in items] for items in lists]
-    named = all(None not in found and len(set(map(str, found))) == len(found) for found in names)
-    for items, found in zip(lists, names, strict=True):
-        yield {f"[{found[place] if named else place}]": item for place, item in enumerate(items)}
+    by_name = all(map(_has_unique_names, lists))
+    for items in lists:
+        if by_name:
+            yield {f"[{item['name']}]": item for item in items}
+        else:
+            yield {f"[{index}]": item for index, item in enumerate(items)}
 
 
-def _join(path: _Path) -> str:
+def _has_unique_names(items: list[Any]) -> bool:
+    names = {str(item["name"]) for item in items if isinstance(item, dict) and item.get("name") is not None}
+    return len(names) == len(items)
+
+
+def _format_path(path: _Path) -> str:
     """Return a path as people write it, with brackets around keys that have dots or slashes."""
-    parts = (key if key.startswith("[") else f"[{key}]" if "." in key or "/" in key else f".{key}" for key in path)
-    return "".join(parts).removeprefix(".")
+    return "".join(map(_path_segment, path)).removeprefix(".")
+
+
+def _path_segment(key: str) -> str:
+    if key.startswith("["):  # a list item
+        return key
+    return f"[{key}]" if "." in key or "/" in key else f".{key}"
 
 
 def _json(value: Any) -> str:

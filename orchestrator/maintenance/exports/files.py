@@ -28,24 +28,24 @@ ARCHIVE = ".tar.zst"
 #: A comment with a fact about the object; see `orchestrator.kube.manifests`.
 _FACT = re.compile(r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE)
 #: Facts that are too long to put before the object.
-_LONG = ("managedFields", "lastApplied")
-_OBJECT = ("apiVersion", "kind", "metadata")
-_METADATA = ("name", "namespace", "labels", "annotations")
+_TRAILING_FACTS = ("managedFields", "lastApplied")
+_LEADING_FIELDS = ("apiVersion", "kind", "metadata")
+_LEADING_METADATA = ("name", "namespace", "labels", "annotations")
 
 
 def as_file(manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> bytes:
     """Format an object. Comments hold what a restore needs but a manifest has no field for."""
     lines = {name: f"# {name}: {json.dumps(fact)}\n" for name, fact in facts.items()}
-    before = "".join(line for name, line in lines.items() if name not in _LONG)
-    after = "".join(line for name, line in lines.items() if name in _LONG)
+    before = "".join(line for name, line in lines.items() if name not in _TRAILING_FACTS)
+    after = "".join(line for name, line in lines.items() if name in _TRAILING_FACTS)
     # The well-known fields come first and all others by name, so that the text is always the same.
     by_name: dict[str, Any] = msgspec.to_builtins(manifest, order="deterministic")
     if isinstance(metadata := by_name.get("metadata"), dict):
-        by_name["metadata"] = _first(_METADATA, metadata)
-    return (before + as_yaml(_first(_OBJECT, by_name)) + after).encode(errors="surrogateescape")
+        by_name["metadata"] = _with_keys_first(_LEADING_METADATA, metadata)
+    return (before + as_yaml(_with_keys_first(_LEADING_FIELDS, by_name)) + after).encode(errors="surrogateescape")
 
 
-def _first(names: Sequence[str], fields: dict[str, Any]) -> dict[str, Any]:
+def _with_keys_first(names: Sequence[str], fields: dict[str, Any]) -> dict[str, Any]:
     return {name: fields[name] for name in names if name in fields} | fields
 
 
@@ -69,7 +69,7 @@ class ExportWriter:
         """
         self.former: Mapping[str, Any] = {}  # the index of the export that the directory already has
         self._target = target
-        self._archive = target.name.endswith(ARCHIVE)
+        self._is_archive = target.name.endswith(ARCHIVE)
         self._private = private
         self._written: set[str] = set()
         self._directories: dict[str, bool] = {}  # those that exist -> whether they did before this export
@@ -79,7 +79,10 @@ class ExportWriter:
         self._directory = target
         try:
             refuse_special_file(target)
-            self._check_archive() if self._archive else self._check_directory()
+            if self._is_archive:
+                self._check_archive()
+            else:
+                self._check_directory()
         except OSError as err:
             raise BadUsage(f"cannot use {target}: {err.strerror}", remedy=f"ls -ld {target}") from err
 
@@ -127,7 +130,7 @@ class ExportWriter:
         return None
 
     def add(self, path: str, content: bytes) -> None:
-        """Write the file of an object. After the end of the block, do nothing."""
+        """Write the file of an object. After the `with` block has ended, do nothing."""
         try:
             with self._lock:
                 if self._closed:
@@ -146,7 +149,7 @@ class ExportWriter:
         """
         try:
             self._start()
-            exported = _exported(self.former) | _exported(index)
+            exported = _resources_in(self.former) | _resources_in(index)
             for path in self._old_files():
                 ref = parse_path(path)
                 # The user's own files may have similar names, such as apps/base/kustomization.yaml.
@@ -155,16 +158,16 @@ class ExportWriter:
             content = _index_file(index)
             if self.former_content(INDEX) != content:
                 self._write(INDEX, content)
-            if self._archive:
+            if self._is_archive:
                 self._pack()
         except OSError as err:
             raise _unwritable(self._target, err) from err
 
     def _start(self) -> None:
         """Create the directory. Until the end, the index says that the export is not complete."""
-        if "" in self._directories:
+        if "" in self._directories:  # the top directory: already started
             return
-        if self._archive:
+        if self._is_archive:
             self._temporary = tempfile.TemporaryDirectory(dir=self._target.parent, prefix=f".{self._target.name}.")
             self._directory = Path(self._temporary.name)
         else:
@@ -194,9 +197,9 @@ class ExportWriter:
 
     def _old_files(self) -> Iterator[str]:
         """Yield the files below the directory that this export did not write, except in hidden directories."""
-        for directory, below, names in os.walk(self._directory):
+        for directory, subdirectories, names in os.walk(self._directory):
             if Path(directory) == self._directory:
-                below[:] = [name for name in below if not name.startswith(".")]
+                subdirectories[:] = [name for name in subdirectories if not name.startswith(".")]
             for name in names:
                 path = (Path(directory) / name).relative_to(self._directory).as_posix()
                 if path not in self._written:
@@ -205,7 +208,7 @@ class ExportWriter:
     def _delete(self, path: str) -> None:
         file = self._directory / path
         file.unlink()
-        with suppress(OSError):  # the first one that is not empty
+        with suppress(OSError):  # remove empty parents; rmdir fails at the first one that is not empty
             for directory in file.relative_to(self._directory).parents:
                 if directory != Path():
                     (self._directory / directory).rmdir()
@@ -215,7 +218,7 @@ class ExportWriter:
         packed = self._directory / f"packed{ARCHIVE}"
         mode = 0o600 if self._private else 0o644
 
-        def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
             entry.uid = entry.gid = entry.mtime = 0
             entry.uname = entry.gname = ""
             entry.mode = mode
@@ -223,12 +226,12 @@ class ExportWriter:
 
         with import_zstd().ZstdFile(packed, "wb") as file, tarfile.open(fileobj=file, mode="w|") as tar:
             for path in (INDEX, *sorted(self._written)):
-                tar.add(self._directory / path, path, recursive=False, filter=anonymous)
+                tar.add(self._directory / path, path, recursive=False, filter=normalize)
         packed.chmod(mode)
         packed.replace(self._target)
 
 
-def _exported(index: Mapping[str, Any]) -> set[tuple[str, str]]:
+def _resources_in(index: Mapping[str, Any]) -> set[tuple[str, str]]:
     """Return the resources of an export, with their groups."""
     return {(kind["resource"], kind["apiVersion"].rpartition("/")[0]) for kind in index.get("kinds", ())}
 

@@ -17,6 +17,8 @@ LEFT_OUT = ".left-out"
 _CLUSTER = "_cluster"
 #: The length of a name that all file systems allow, leaving room for a suffix.
 _MAX_BYTES = 200
+#: Separates the parts of a longer name.
+_CONTINUATION = "%/"
 _UNSAFE = re.compile(r"[^a-z0-9._-]")
 _ESCAPED = re.compile(r"(?:%[0-9A-F]{2})+")
 #: Names that Windows reserves for devices, with any suffix. Source: Microsoft, "Naming Files, Paths, and Namespaces".
@@ -33,32 +35,37 @@ class ObjectPath:
     name: str
 
 
-def path_of(ref: ObjectPath, ending: str = MANIFEST) -> str:
+def path_of(ref: ObjectPath, suffix: str = MANIFEST) -> str:
     """Return the path of an object's file below the directory of an export."""
     resource = f"{ref.resource}.{ref.group}" if ref.group else ref.resource
-    return f"{_escape(ref.namespace) or _CLUSTER}/{_escape(resource)}/{_escape(ref.name)}{ending}"
+    return f"{_escape(ref.namespace) or _CLUSTER}/{_escape(resource)}/{_escape(ref.name)}{suffix}"
 
 
 def parse_path(path: str) -> ObjectPath | None:
     """Return the object of a file, or None if an export does not write such a path."""
-    ending = next((ending for ending in (ENCRYPTED, MANIFEST, LEFT_OUT) if path.endswith(ending)), "")
-    parts = path.removesuffix(ending).replace("%/", "").split("/")
-    if not ending or len(parts) != 3:
+    suffix = next((suffix for suffix in (ENCRYPTED, MANIFEST, LEFT_OUT) if path.endswith(suffix)), "")
+    parts = path.removesuffix(suffix).replace(_CONTINUATION, "").split("/")
+    if not suffix or len(parts) != 3:
         return None
     namespace, resource, name = (_ESCAPED.sub(_unescape, part) for part in parts)
     plural, _, group = resource.partition(".")
     ref = ObjectPath("" if namespace == _CLUSTER else namespace, plural, group, name)
-    return ref if path_of(ref, ending) == path else None
+    return ref if path_of(ref, suffix) == path else None
 
 
 def _escape(name: str) -> str:
     """Escape what a file system may reject or confuse, such as capitals. Long names continue in a subdirectory."""
-    safe = _UNSAFE.sub(_percent, name)
+    safe = _UNSAFE.sub(_percent_encode, name)
     parts = [safe[start : start + _MAX_BYTES] for start in range(0, len(safe), _MAX_BYTES)]
-    return "%/".join(f"%{ord(part[0]):02X}{part[1:]}" if _DEVICE.match(part) else part for part in parts)
+    return _CONTINUATION.join(map(_escape_device_name, parts))
 
 
-def _percent(match: re.Match[str]) -> str:
+def _escape_device_name(name: str) -> str:
+    """Percent-encode the first letter of a name that Windows reserves."""
+    return f"%{ord(name[0]):02X}{name[1:]}" if _DEVICE.match(name) else name
+
+
+def _percent_encode(match: re.Match[str]) -> str:
     return "".join(f"%{byte:02X}" for byte in match[0].encode(errors="surrogateescape"))
 
 

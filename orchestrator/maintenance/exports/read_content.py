@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import gzip
 import io
 import zlib
@@ -64,7 +65,7 @@ def as_text(name: str, content: bytes, *, guess_encoding: bool = False) -> str:
         return decode_text(content)
     except UnicodeDecodeError as err:
         if guess_encoding and err.encoding == "utf-8":
-            return content.removeprefix(b"\xef\xbb\xbf").decode("cp1252", errors="replace")
+            return content.removeprefix(codecs.BOM_UTF8).decode("cp1252", errors="replace")
         line = content.count(b"\n", 0, err.start) + 1
         raise BadUsage(f"{name}:{line}: invalid {err.encoding.upper()} text", remedy="save the file as UTF-8") from err
 

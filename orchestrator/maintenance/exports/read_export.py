@@ -58,7 +58,8 @@ class Export:
             yield from _files(self.source, lambda path: path != INDEX and wanted(path))
         else:
             name = self.source.name
-            yield name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml", self.content
+            path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"
+            yield path, self.content
 
     def name_of(self, path: str) -> str:
         """Return the name of one of `files` for messages."""
@@ -117,9 +118,9 @@ def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, b
         if source.name.endswith(ARCHIVE):
             yield from _unpack(source, wanted)
         else:
-            for directory, below, names in os.walk(source):
-                below[:] = sorted(name for name in below if not name.startswith("."))
-                for name in sorted(name for name in names if not name.startswith(".")):
+            for directory, subdirectories, file_names in os.walk(source):
+                subdirectories[:] = sorted(name for name in subdirectories if not name.startswith("."))
+                for name in sorted(name for name in file_names if not name.startswith(".")):
                     file = Path(directory, name)
                     path = file.relative_to(source).as_posix()
                     if wanted(path):
@@ -134,7 +135,7 @@ def _unreadable(source: Path, err: OSError) -> BadUsage:
 
 
 def _unpack(archive: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, bytes]]:
-    """Yield the same from an archive."""
+    """Yield the path and the contents of each wanted file in an archive."""
     zstd = import_zstd()
     try:
         with zstd.ZstdFile(archive) as file, tarfile.open(fileobj=file, mode="r|") as tar:
@@ -177,7 +178,7 @@ def _parse_facts(name: str, text: str) -> dict[str, Any]:
 
 def is_list(document: object) -> bool:
     """Return whether a document is a List. Source: apimachinery, `unstructured/helpers.go`: it has `items`."""
-    return isinstance(document, dict) and isinstance(document.get("items", ""), list | None)
+    return isinstance(document, dict) and "items" in document and isinstance(document["items"], list | None)
 
 
 def item_type(document: Mapping[str, Any]) -> dict[str, str]:

@@ -15,19 +15,25 @@ from typing import Any
 
 import yaml
 
-_WORDS: dict[str, bool | None] = {
-    form: value
-    for words, value in (("y yes true on", True), ("n no false off", False), ("null", None))
-    for word in words.split()
-    for form in (word, word.capitalize(), word.upper())
-} | {"": None, "~": None}
+#: The unquoted values that YAML 1.1 reads as booleans or null.
+_KEYWORDS: dict[str, bool | None] = {
+    **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON"), True),
+    **dict.fromkeys(("n", "N", "no", "No", "NO", "false", "False", "FALSE", "off", "Off", "OFF"), False),
+    **dict.fromkeys(("null", "Null", "NULL", "", "~"), None),
+}
+_MIN_INT64 = -(2**63)
+_MAX_INT64 = 2**63 - 1
+_MAX_UINT64 = 2**64 - 1
+#: Binary, octal, hexadecimal or decimal.
 _INTEGER = re.compile(r"[-+]?(?:0[bB][01]+|0[oO]?[0-7]+|0[xX][0-9a-fA-F]+|0|[1-9][0-9]*)")
 _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
-_NO_JSON = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
-_TEXT = re.compile(r"\S")
+_INFINITY_OR_NAN = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
+_NON_SPACE = re.compile(r"\S")
 _TAG = "tag:yaml.org,2002:"
-_OPEN = object()
+#: Marks a node that is still being converted, to detect cycles.
+_IN_PROGRESS = object()
+#: An object with a quoted key, possibly in an array.
 _JSON_START = re.compile(r'\s*(?:\[\s*)?\{\s*"')
 
 #: The limit for nested mappings and sequences.
@@ -62,7 +68,7 @@ def read_documents(text: str, *, text_fields: Collection[str] = (), split_append
 
 
 def _is_truncated(error: json.JSONDecodeError) -> bool:
-    return error.msg.startswith("Unterminated string") or not _TEXT.search(error.doc, error.pos)
+    return error.msg.startswith("Unterminated string") or not _NON_SPACE.search(error.doc, error.pos)
 
 
 def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: bool) -> list[Any]:
@@ -73,7 +79,7 @@ def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: 
         if text_fields:
             _keep_text(root, text_fields, set())
         nodes = _split_at_repeated_keys(root) if split_appended else [root]
-        documents += [_value(node, {}) for node in nodes]
+        documents += [_convert(node, {}) for node in nodes]
     return [document for document in documents if document is not None]
 
 
@@ -133,84 +139,100 @@ def _split_at_repeated_keys(root: yaml.Node) -> list[yaml.Node]:
 
 
 def _json_documents(text: str) -> Iterator[Any]:
-    decoder = json.JSONDecoder(parse_int=lambda digits: _number(int(digits)), parse_float=lambda x: _number(float(x)))
-    at, end = 0, len(text.rstrip())
-    while at < end:
-        at = next(_TEXT.finditer(text, at)).start()
-        value, at = decoder.raw_decode(text, at)
+    decoder = json.JSONDecoder(
+        parse_int=lambda digits: _normalize_number(int(digits)), parse_float=lambda x: _normalize_number(float(x))
+    )
+    position = 0
+    end = len(text.rstrip())
+    while position < end:
+        position = next(_NON_SPACE.finditer(text, position)).start()
+        value, position = decoder.raw_decode(text, position)
         yield value
 
 
 class _Composer(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Composes nodes. Plain values have no tag yet."""
+    """Builds the node tree, but leaves unquoted scalars untagged, so that `_scalar` can type them as Go does."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         if kind is yaml.ScalarNode:
-            return "" if implicit[0] else f"{_TAG}str"
+            is_unquoted = implicit[0]
+            return "" if is_unquoted else f"{_TAG}str"
         return str(super().resolve(kind, value, implicit))
 
 
-def _value(node: yaml.Node, known: dict[int, Any]) -> Any:
-    """Return a node as a JSON value. Aliases lead to the same node again, so `known` has the values by node."""
+def _convert(node: yaml.Node, cache: dict[int, Any]) -> Any:
+    """Return a node as a JSON value. `cache` has the values by node ID, because aliases repeat nodes."""
     if isinstance(node, yaml.ScalarNode):
         return _scalar(node)
-    if id(node) in known:
-        if known[id(node)] is _OPEN:
-            raise _wrong(node, "an anchor contains itself")
-        return known[id(node)]
-    known[id(node)] = _OPEN
+    if id(node) in cache:
+        if cache[id(node)] is _IN_PROGRESS:
+            raise _error_at(node, "an anchor contains itself")
+        return cache[id(node)]
+    cache[id(node)] = _IN_PROGRESS
     if isinstance(node, yaml.SequenceNode):
-        value: Any = [_value(item, known) for item in node.value]
+        value: Any = [_convert(item, cache) for item in node.value]
     else:
         value = {}
         for key, item in node.value:
             if key.value == "<<" and key.tag in ("", f"{_TAG}merge"):
-                for mapping in reversed(item.value) if isinstance(item, yaml.SequenceNode) else (item,):
-                    if not isinstance(mapping, yaml.MappingNode):
-                        raise _wrong(mapping, "`<<` needs a mapping")
-                    value |= _value(mapping, known)
+                value |= _merged_mappings(item, cache)
             else:
-                value[_key(key)] = _value(item, known)
-    known[id(node)] = value
+                value[_key(key)] = _convert(item, cache)
+    cache[id(node)] = value
     return value
 
 
+def _merged_mappings(node: yaml.Node, cache: dict[int, Any]) -> dict[str, Any]:
+    """Return the fields that the merge key `<<` adds. If it lists several mappings, the first one wins."""
+    mappings = node.value if isinstance(node, yaml.SequenceNode) else [node]
+    merged: dict[str, Any] = {}
+    for mapping in reversed(mappings):
+        if not isinstance(mapping, yaml.MappingNode):
+            raise _error_at(mapping, "`<<` needs a mapping")
+        merged |= _convert(mapping, cache)
+    return merged
+
+
 def _scalar(node: yaml.ScalarNode) -> Any:
-    text, kind = str(node.value), node.tag.removeprefix(_TAG)
+    text = str(node.value)
+    kind = node.tag.removeprefix(_TAG)
     if kind == "binary":
         return base64.b64decode(text).decode()
     if kind not in ("", "int", "float", "bool", "null"):
         return text
-    if text in _WORDS:
-        return _WORDS[text]
-    if _NO_JSON.fullmatch(text):
-        raise _wrong(node, f"{text} is not a valid JSON number: put it in quotes")
+    if text in _KEYWORDS:
+        return _KEYWORDS[text]
+    if _INFINITY_OR_NAN.fullmatch(text):
+        raise _error_at(node, f"{text} is not a valid JSON number: put it in quotes")
     number = _parse_number(text) if text[0] in "+-.0123456789" else None
-    return text if number is None else _number(number)
+    return text if number is None else _normalize_number(number)
 
 
 def _parse_number(text: str) -> float | None:
     """Read a number as Go's strconv does; None if the text is not a number."""
     plain = text if text[0] == "." else text.replace("_", "")
-    if _INTEGER.fullmatch(plain) and -(1 << 63) <= (whole := int(plain, 8 if _OCTAL.fullmatch(plain) else 0)) < 1 << 64:
-        return whole
-    if _FLOAT.fullmatch(plain) and not math.isinf(number := float(plain)):
-        return number
+    if _INTEGER.fullmatch(plain):
+        integer = int(plain, base=8 if _OCTAL.fullmatch(plain) else 0)  # base 0 follows the prefix
+        if _MIN_INT64 <= integer <= _MAX_UINT64:
+            return integer
+    if _FLOAT.fullmatch(plain) and not math.isinf(float(plain)):
+        return float(plain)
     return None
 
 
-def _number(value: float) -> float:
+def _normalize_number(value: float) -> float:
     """Return a number as the API server reads its JSON: whole ones are integers, as far as these have 64 bits."""
-    fits = -(1 << 63) <= value < 1 << 63
+    fits = _MIN_INT64 <= value <= _MAX_INT64
     return int(value) if fits and value == int(value) else float(value)
 
 
 def _key(node: yaml.Node) -> str:
     """Return a key as a string, as JSON requires."""
-    if not isinstance(node, yaml.ScalarNode) or (value := _scalar(node)) is None:
-        raise _wrong(node, "this cannot be a key: put it in quotes")
+    value = _scalar(node) if isinstance(node, yaml.ScalarNode) else None
+    if value is None:
+        raise _error_at(node, "this cannot be a key: put it in quotes")
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def _wrong(node: yaml.Node, why: str) -> yaml.YAMLError:
+def _error_at(node: yaml.Node, why: str) -> yaml.YAMLError:
     return yaml.MarkedYAMLError(problem=why, problem_mark=node.start_mark)

@@ -37,13 +37,18 @@ def write_objects(
     kinds = {}
     written = [stored for stored in objects if raw or not created_again(stored)]
     for stored in written:
-        version, kind, metadata = stored["apiVersion"], stored["kind"], stored["metadata"]
-        resource, within = resources[version, kind], metadata.get("namespace", "")
-        made = applicable(stored)
-        content = as_file(stored, {}) if raw else as_file(made.manifest, made.facts)
-        writer.add(path_of(ObjectPath(within, resource, version.rpartition("/")[0], metadata["name"])), content)
-        kinds[resource, version] = {
-            "apiVersion": version, "kind": kind, "resource": resource, "namespaced": bool(within),
+        api_version = stored["apiVersion"]
+        kind = stored["kind"]
+        metadata = stored["metadata"]
+        resource = resources[api_version, kind]
+        object_namespace = metadata.get("namespace", "")
+        cleaned = applicable(stored)
+        content = as_file(stored, {}) if raw else as_file(cleaned.manifest, cleaned.facts)
+        writer.add(
+            path_of(ObjectPath(object_namespace, resource, api_version.rpartition("/")[0], metadata["name"])), content
+        )
+        kinds[resource, api_version] = {
+            "apiVersion": api_version, "kind": kind, "resource": resource, "namespaced": bool(object_namespace),
         }  # fmt: skip
     index = {
         "complete": not unread,

@@ -46,21 +46,19 @@ def diff(
 
     Secret values are never shown.
     """
-    if (after is None) != live:
+    if (live and after is not None) or (not live and after is None):
         raise BadUsage(
             "pass either a second export or --live", remedy=suggest.orchestrator("resources diff", before, "--live")
         )
-    app, destinations, identities = (
-        application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S),
-        source or (),
-        identity or (),
-    )
+    app = application(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
+    destinations = source or ()
+    identities = identity or ()
     with repository.open_export(app, before, destinations, identities) as old:
         if after is None:
-            found = diffs.diff_live(app, old)
+            difference = diffs.diff_live(app, old)
         else:
             with repository.open_export(app, after, destinations, identities) as new:
-                found = diffs.diff(old, new)
-    show(common.output, differences.document(found), differences.difference(found), verbatim=True)
-    if not found.same:
+                difference = diffs.diff(old, new)
+    show(common.output, differences.document(difference), differences.difference(difference), verbatim=True)
+    if not difference.same:
         raise typer.Exit(DIFFERENT)

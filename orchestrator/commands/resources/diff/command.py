@@ -24,13 +24,15 @@ from orchestrator.output.text import count
 
 def diff(before: Path, after: Path) -> Difference:
     """Compare two exports."""
-    exports = read_export(before), read_export(after)
-    found = compare(*map(_objects, exports))
-    notes = tuple(_notes(*exports))
-    if places := implied_namespaces(found):  # handwritten manifests often leave the namespace to `kubectl -n`
-        found = compare(*(_placed(_objects(export), places) for export in exports))
-        notes = (*notes, f"{count(len(places), 'object')} without a namespace matched by kind and name")
-    return replace(found, notes=notes)
+    old = read_export(before)
+    new = read_export(after)
+    difference = compare(_objects(old), _objects(new))
+    notes = list(_notes(old, new))
+    # Handwritten manifests often leave the namespace to `kubectl -n`.
+    if namespaces := implied_namespaces(difference):
+        difference = compare(_with_namespaces(_objects(old), namespaces), _with_namespaces(_objects(new), namespaces))
+        notes.append(f"{count(len(namespaces), 'object')} without a namespace matched by kind and name")
+    return replace(difference, notes=tuple(notes))
 
 
 def diff_live(app: Connection, before: Path) -> Difference:
@@ -60,11 +62,13 @@ def diff_live(app: Connection, before: Path) -> Difference:
         return diff(before, target)
 
 
-def _placed(manifests: Iterable[dict[str, Any]], places: Mapping[ObjectKey, str]) -> Iterator[dict[str, Any]]:
+def _with_namespaces(
+    manifests: Iterable[dict[str, Any]], namespaces: Mapping[ObjectKey, str]
+) -> Iterator[dict[str, Any]]:
     """Yield manifests, with the namespaces of objects that have none."""
     for manifest in manifests:
-        place = places.get(key_of(manifest))
-        yield {**manifest, "metadata": {**manifest["metadata"], "namespace": place}} if place else manifest
+        namespace = namespaces.get(key_of(manifest))
+        yield {**manifest, "metadata": {**manifest["metadata"], "namespace": namespace}} if namespace else manifest
 
 
 def _notes(before: Export, after: Export) -> Iterator[str]:
@@ -82,11 +86,13 @@ def _notes(before: Export, after: Export) -> Iterator[str]:
 def _objects(source: Export) -> Iterator[dict[str, Any]]:
     """Yield the objects, and what is known of Secrets without values."""
     for path, content in source.files():
-        for found in source.objects_of(path, content):
-            yield found.manifest
+        for exported in source.objects_of(path, content):
+            yield exported.manifest
         ref = parse_path(path)
         if ref and path.endswith((LEFT_OUT, ENCRYPTED)):
-            encrypted = {"encrypted": source.index.get("encrypted", {}).get(path)}
-            known = yaml.safe_load(content) if path.endswith(LEFT_OUT) else encrypted
+            if path.endswith(LEFT_OUT):
+                outline = yaml.safe_load(content)
+            else:
+                outline = {"encrypted": source.index.get("encrypted", {}).get(path)}
             metadata = {"name": ref.name, "namespace": ref.namespace}
-            yield {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, VALUES_LEFT_OUT: known}
+            yield {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, VALUES_LEFT_OUT: outline}

@@ -49,27 +49,26 @@ class ResourceDifference(Document):
     notes: list[str]  # Why the comparison may be unreliable, such as an incomplete export. Free text.
 
 
-def difference(found: Difference) -> str:
+def difference(result: Difference) -> str:
     """Format the differences as text."""
-    lines = [f"added    {key.text}" for key in found.added]
-    lines += [f"removed  {key.text}" for key in found.removed]
-    for key, changes in found.changed.items():
+    lines = [f"added    {key.text}" for key in result.added]
+    lines += [f"removed  {key.text}" for key in result.removed]
+    for key, changes in result.changed.items():
         lines.append(f"changed  {key.text}")
         for change in changes:
-            lines += _field(change)
-    numbers = f"{len(found.added)} added, {len(found.removed)} removed, {len(found.changed)} changed"
-    lines.append("no differences" if found.same else numbers)
-    if found.secrets_not_compared:
-        lines.append(f"not compared: the values of {count(found.secrets_not_compared, 'Secret')} that an export omits")
-    return "\n".join([*lines, *(f"note: {note}" for note in found.notes)])
+            lines += _field_lines(change)
+    numbers = f"{len(result.added)} added, {len(result.removed)} removed, {len(result.changed)} changed"
+    lines.append("no differences" if result.same else numbers)
+    if result.secrets_not_compared:
+        lines.append(f"not compared: the values of {count(result.secrets_not_compared, 'Secret')} that an export omits")
+    return "\n".join([*lines, *(f"note: {note}" for note in result.notes)])
 
 
-def _field(change: FieldChange) -> Iterator[str]:
+def _field_lines(change: FieldChange) -> Iterator[str]:
     if change.secret:
-        how = "added" if change.before is None else "removed" if change.after is None else "changed"
-        yield f"  {change.path}: {how} (value hidden)"
+        yield f"  {change.path}: {_change_type(change)} (value hidden)"
         return
-    before, after = (_text(value) for value in (change.before, change.after))
+    before, after = (_display_value(value) for value in (change.before, change.after))
     line = f"  {change.path}: {before or '(none)'} → {after or '(none)'}"
     if "\n" not in line and len(line) <= _WIDTH:
         yield line
@@ -78,49 +77,62 @@ def _field(change: FieldChange) -> Iterator[str]:
     if len(before) + len(after) > _MAX_CHARACTERS:
         yield f"    {count(len(before), 'character')} → {count(len(after), 'character')}"
         return
+    yield from _line_diff(before, after)
+
+
+def _change_type(change: FieldChange) -> str:
+    if change.before is None:
+        return "added"
+    return "removed" if change.after is None else "changed"
+
+
+def _line_diff(before: str, after: str) -> Iterator[str]:
+    """Yield the removed and added lines. A line and its replacement are both shown from where they differ."""
     compared = difflib.ndiff(before.split("\n") if before else [], after.split("\n") if after else [])
-    lines = [line for line in compared if line[0] in "+-"]
-    same = 0
+    lines = [line for line in compared if line[0] in "+-"]  # each is a sign, a space and the text
+    common_length = 0
     for line, following in pairwise([*lines[:_MAX_LINES], " "]):
-        if line[0] == "-":  # the new text follows
-            same = len(commonprefix([line[2:], following[2:]])) if following[0] == "+" else 0  # noqa: RUF071  no paths
-        yield f"    {line[0]} {_cut(line[2:], same)}"
-        same = same if line[0] == "-" else 0
+        is_replaced = line.startswith("-") and following.startswith("+")
+        if is_replaced:
+            common_length = len(commonprefix([line[2:], following[2:]]))  # noqa: RUF071  not paths
+        yield f"    {line[0]} {_truncate(line[2:], common_length)}"
+        if not is_replaced:
+            common_length = 0
     if len(lines) > _MAX_LINES:
         yield f"    ... and {count(len(lines) - _MAX_LINES, 'more line')}"
 
 
-def _cut(line: str, same: int) -> str:
+def _truncate(line: str, common_length: int) -> str:
     """Cut a long line around the place where it begins to differ."""
     room = _WIDTH - len("    - ")
     if len(line) <= room:
         return line
-    start = max(0, min(same - room // 3, len(line) - room + 1))
+    start = max(0, min(common_length - room // 3, len(line) - room + 1))
     shown = f"…{line[start:]}" if start else line
     return shown if len(shown) <= room else f"{shown[: room - 1]}…"
 
 
-def _text(value: str | None) -> str:
+def _display_value(value: str | None) -> str:
     """Return a text as it is, and anything else as JSON. Control characters are escaped."""
     if value is None:
         return ""
     text = json.loads(value)
-    plain = isinstance(text, str) and text and all(line.isprintable() for line in text.split("\n"))
-    return text if plain else value
+    is_plain_text = isinstance(text, str) and text and all(line.isprintable() for line in text.split("\n"))
+    return text if is_plain_text else value
 
 
-def document(found: Difference) -> ResourceDifference:
+def document(result: Difference) -> ResourceDifference:
     """Build the result of `resources diff`."""
-    changes = (("added", found.added), ("removed", found.removed), ("changed", found.changed))
+    changes = (("added", result.added), ("removed", result.removed), ("changed", result.changed))
     objects = [
         build(
             ObjectDifferenceShape,
             key,
             change=change,
             namespace=key.namespace or None,
-            fields=found.changed.get(key, ()),
+            fields=result.changed.get(key, ()),
         )
         for change, keys in changes
         for key in keys
     ]
-    return build(ResourceDifference, found, objects=objects)
+    return build(ResourceDifference, result, objects=objects)

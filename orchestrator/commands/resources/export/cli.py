@@ -47,7 +47,9 @@ def export(
     secrets: Annotated[
         exports.SecretValues | None,
         typer.Option(
-            "--secrets", metavar="MODE", help="How to export Secret values: omit, encrypted or plain.",
+            "--secrets",
+            metavar="MODE",
+            help="How to export Secret values: omit, encrypted or plain.",
             show_default="omit, or encrypted if you pass --recipient without DIR",
         ),
     ] = None,
@@ -55,7 +57,9 @@ def export(
     to: Annotated[
         list[str] | None,
         typer.Option(
-            "--to", metavar="DEST", envvar="ORCHESTRATOR_BACKUP_TO",
+            "--to",
+            metavar="DEST",
+            envvar="ORCHESTRATOR_BACKUP_TO",
             help="Instead of DIR: store an archive at this backup destination. Can be repeated.",
             show_default="your state directory",
         ),
@@ -63,7 +67,7 @@ def export(
     keep: Keep = "",
     *,
     common: Common,
-) -> None:  # fmt: skip
+) -> None:
     """Export each object in the cluster to a YAML file.
 
     kubectl can apply the files to any cluster. Objects that Kubernetes recreates, such as a Deployment's pods, are
@@ -72,21 +76,23 @@ def export(
     Without DIR, the command stores one archive at each destination, encrypted if you pass --recipient.
     """
     parse_selector("--selector", selector)
-    if target and (typed := [option for option in ("--to", "--keep") if _is_typed(option)]):
-        raise BadUsage(
-            f"{typed[0]} cannot be combined with a directory or file", remedy=f"omit either {typed[0]} or {target}"
-        )
+    for flag in ("--to", "--keep"):
+        if target and _is_on_command_line(flag):
+            raise BadUsage(
+                f"{flag} cannot be combined with a directory or file", remedy=f"omit either {flag} or {target}"
+            )
     encrypted = secrets is exports.SecretValues.ENCRYPTED
     recipients = check_recipients(recipient or ()) if encrypted or not target else ()
     if encrypted and not recipients:
         raise BadUsage(
             "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"
         )
+    default_secrets = exports.SecretValues.ENCRYPTED if recipients and not target else exports.SecretValues.OMIT
     options = exports.ExportOptions(
         target=target or Path(),
         selection=ExportSelection(split(namespace), split(kind), split(exclude), selector),
         raw=raw,
-        secrets=secrets or (exports.SecretValues.OMIT if target or not recipients else exports.SecretValues.ENCRYPTED),
+        secrets=secrets or default_secrets,
         recipients=recipients,
         encrypt=encryptor(recipients) if recipients else bytes,
     )
@@ -105,7 +111,7 @@ def export(
         raise typer.Exit(PARTIAL)
 
 
-def _is_typed(option: str) -> bool:
+def _is_on_command_line(option: str) -> bool:
     """Whether an option is on the command line, and not only in the environment."""
     line = command_line.process.line
     return bool(line and line.typed and line.typed.value_of(option))

@@ -69,11 +69,11 @@ class Exported:
 class _Tally:
     """What was written of one kind."""
 
-    known: ResourceType
+    resource_type: ResourceType
     written: int = 0
     left_out: int = 0
     created_again: int = 0
-    encrypted: dict[str, str] = field(default_factory=dict)  # path -> what the ciphertext was made of
+    encrypted: dict[str, str] = field(default_factory=dict)  # path -> a fingerprint of the encryption's inputs
 
 
 def export(app: Connection, options: ExportOptions) -> Exported:
@@ -86,27 +86,28 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         _check_namespaces(reader, options.selection.namespaces)
         tallies, failures = _Export(reader, writer, options).run(types)
         unread = {**relevant_failures(discovery.failed, options.selection), **failures}
-        groups = {version.partition("/")[0] for version in unread if "/" in version}
+        unread_groups = {version.partition("/")[0] for version in unread if "/" in version}
 
-        read = {tally.known.full_name for tally in tallies}
+        read_kinds = {tally.resource_type.full_name for tally in tallies}
 
         def is_unread(resource: str, group: str) -> bool:
             name = f"{resource}.{group}".removesuffix(".")
-            return name not in read and (group in groups or name in unread)
+            return name not in read_kinds and (group in unread_groups or name in unread)
 
-        kept = [
+        # A kind that cannot be read now keeps its files from the previous export.
+        retained_kinds = [
             kind
             for kind in writer.former.get("kinds", ())
             if is_unread(kind["resource"], kind["apiVersion"].rpartition("/")[0])
         ]
-        index = _index(options, tallies, unread, kept)
+        index = _index(options, tallies, unread, retained_kinds)
         with suppress(ApiForbidden):
             index["cluster"] = reader.identity()
         writer.finish(index, keeps=lambda ref: is_unread(ref.resource, ref.group))
     return Exported(
         target=options.target,
         secrets=options.secrets,
-        counts={tally.known.full_name: tally.written for tally in tallies if tally.written},
+        counts={tally.resource_type.full_name: tally.written for tally in tallies if tally.written},
         secrets_left_out=sum(tally.left_out for tally in tallies),
         created_again=sum(tally.created_again for tally in tallies),
         unread=unread,
@@ -116,15 +117,10 @@ def export(app: Connection, options: ExportOptions) -> Exported:
 def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
     """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
     # Kinds can be excluded later, such as those of an API that is down.
-    former, now = writer.former.get("selection"), selection_of(options)
-    if former is not None and {**former, "excluded": None} != {**now, "excluded": None}:
-        flags = (
-            f"{flag} {value if isinstance(value, str) else ','.join(value)}"
-            for name, flag in _FLAGS.items()
-            if (value := former.get(name))
-        )
+    former = writer.former.get("selection")
+    if former is not None and {**former, "excluded": None} != {**selection_of(options), "excluded": None}:
         raise BadUsage(
-            f"{options.target} contains an export with a different selection: {' '.join(flags) or 'all objects'}",
+            f"{options.target} contains an export with a different selection: {_as_flags(former) or 'all objects'}",
             remedy="use the same selection, or a new directory",
         )
     secrets = writer.former.get("secrets", SecretValues.OMIT)
@@ -133,6 +129,15 @@ def _check_former_export(writer: ExportWriter, options: ExportOptions) -> None:
             f"{options.target} contains Secret values, which this export would delete",
             remedy=f"add --secrets {secrets}, or use a new directory",
         )
+
+
+def _as_flags(selection: Mapping[str, Any]) -> str:
+    """Format the selection of an index as command-line flags."""
+    flags = []
+    for name, flag in _FLAGS.items():
+        if value := selection.get(name):
+            flags.append(f"{flag} {value if isinstance(value, str) else ','.join(value)}")
+    return " ".join(flags)
 
 
 def _check_namespaces(reader: ApiObjects, namespaces: tuple[str, ...]) -> None:
@@ -150,24 +155,33 @@ def selection_of(options: ExportOptions) -> dict[str, Any]:
 
 
 def _index(
-    options: ExportOptions, tallies: list[_Tally], unread: Mapping[str, str], kept: list[dict[str, Any]]
+    options: ExportOptions, tallies: list[_Tally], unread: Mapping[str, str], retained_kinds: list[dict[str, Any]]
 ) -> dict[str, Any]:
     """Return the contents of the index. It has no times, so that it only changes if something else does.
 
-    `kept` are the kinds of the former export that could not be read.
+    `retained_kinds` are the kinds of the former export that could not be read.
     """
+    written = [tally.resource_type for tally in tallies if tally.written]
+    fingerprints: dict[str, str] = {}
+    for tally in tallies:
+        fingerprints.update(sorted(tally.encrypted.items()))
     kinds = [
-        {"apiVersion": known.api_version, "kind": known.kind, "resource": known.name, "namespaced": known.namespaced}
-        for known in (tally.known for tally in tallies if tally.written)
+        {
+            "apiVersion": resource_type.api_version,
+            "kind": resource_type.kind,
+            "resource": resource_type.name,
+            "namespaced": resource_type.namespaced,
+        }
+        for resource_type in written
     ]
     return {
         "complete": not unread,
         "raw": options.raw,
         "secrets": options.secrets.value,
         "selection": selection_of(options),
-        "kinds": sorted([*kinds, *kept], key=lambda kind: (kind["apiVersion"], kind["resource"])),
+        "kinds": sorted([*kinds, *retained_kinds], key=lambda kind: (kind["apiVersion"], kind["resource"])),
         "unread": dict(unread),
-        "encrypted": {path: source for tally in tallies for path, source in sorted(tally.encrypted.items())},
+        "encrypted": fingerprints,
     }
 
 
@@ -186,8 +200,8 @@ class _Export:
         failures: dict[str, ApiError] = {}
         with Workers(AT_ONCE) as workers:
             try:
-                for known in types:
-                    workers.submit(known.full_name, partial(self._export, known))
+                for resource_type in types:
+                    workers.submit(resource_type.full_name, partial(self._export, resource_type))
                 while len(tallies) + len(failures) < len(types):
                     match workers.take(1.0):
                         case _Tally() as tally:
@@ -202,53 +216,62 @@ class _Export:
                 self._stopped.set()
         if failures and not tallies:
             raise next(iter(failures.values()))
-        tallies.sort(key=lambda tally: tally.known.full_name)
+        tallies.sort(key=lambda tally: tally.resource_type.full_name)
         return tallies, {name: str(err) for name, err in sorted(failures.items())}
 
-    def _export(self, known: ResourceType) -> _Tally:
-        tally = _Tally(known)
-        for page in self._pages(known):
+    def _export(self, resource_type: ResourceType) -> _Tally:
+        tally = _Tally(resource_type)
+        for page in self._pages(resource_type):
             for item in page:
                 if self._stopped.is_set():
                     return tally
-                self._write({"apiVersion": known.api_version, "kind": known.kind, **item}, tally)
+                self._write({"apiVersion": resource_type.api_version, "kind": resource_type.kind, **item}, tally)
         return tally
 
-    def _pages(self, known: ResourceType) -> Iterator[list[dict[str, Any]]]:
-        namespaces, selector = self._options.selection.namespaces, self._options.selection.selector
+    def _pages(self, resource_type: ResourceType) -> Iterator[list[dict[str, Any]]]:
+        namespaces = self._options.selection.namespaces
+        selector = self._options.selection.selector
         query = {"labelSelector": selector} if selector else {}
         if not namespaces:
-            yield from self._reader.pages(known.path(), query)
+            yield from self._reader.pages(resource_type.path(), query)
         for name in namespaces:
-            if known.namespaced:
-                yield from self._reader.pages(known.path(name), query)
-            elif namespace := self._reader.found(known.path(name=name)):
+            if resource_type.namespaced:
+                yield from self._reader.pages(resource_type.path(name), query)
+            elif namespace := self._reader.found(resource_type.path(name=name)):
                 yield [namespace]
 
     def _write(self, stored: dict[str, Any], tally: _Tally) -> None:
         """Write the file of an object, unless Kubernetes recreates the object."""
-        known, metadata, options = tally.known, stored["metadata"], self._options
+        resource_type = tally.resource_type
+        metadata = stored["metadata"]
+        options = self._options
         if not options.raw and created_again(stored):
             tally.created_again += 1
             return
-        ref = ObjectPath(metadata.get("namespace", ""), known.name, known.group, metadata["name"])
+        ref = ObjectPath(metadata.get("namespace", ""), resource_type.name, resource_type.group, metadata["name"])
         tally.written += 1
-        if known.full_name == "secrets" and options.secrets is SecretValues.OMIT:
+        if resource_type.full_name == "secrets" and options.secrets is SecretValues.OMIT:
             tally.left_out += 1
-            kind, keys = json.dumps(stored.get("type", "")), json.dumps(sorted(stored.get("data") or ()))
+            kind = json.dumps(stored.get("type", ""))
+            keys = json.dumps(sorted(stored.get("data") or ()))
             self._writer.add(path_of(ref, LEFT_OUT), f"type: {kind}\nkeys: {keys}\n".encode())
-        elif known.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
-            # The same text encrypts differently each time, so keep the old file until any of these changes.
-            made_of = [metadata.get("uid"), metadata.get("resourceVersion"), options.recipients, options.raw]
-            path, source = path_of(ref, ENCRYPTED), hashlib.sha256(json.dumps(made_of).encode()).hexdigest()[:32]
-            tally.encrypted[path] = source
-            former = self._writer.former.get("encrypted", {}).get(path) == source and self._writer.former_content(path)
-            self._writer.add(path, former or options.encrypt(self._content(stored)))
+        elif resource_type.full_name == "secrets" and options.secrets is SecretValues.ENCRYPTED:
+            self._write_encrypted(stored, path_of(ref, ENCRYPTED), tally)
         else:
             self._writer.add(path_of(ref), self._content(stored))
+
+    def _write_encrypted(self, secret: dict[str, Any], path: str, tally: _Tally) -> None:
+        """Write an encrypted Secret. Ciphertext differs each time, so the old file stays until an input changes."""
+        metadata = secret["metadata"]
+        inputs = [metadata.get("uid"), metadata.get("resourceVersion"), self._options.recipients, self._options.raw]
+        fingerprint = hashlib.sha256(json.dumps(inputs).encode()).hexdigest()[:32]
+        tally.encrypted[path] = fingerprint
+        is_unchanged = self._writer.former.get("encrypted", {}).get(path) == fingerprint
+        old_ciphertext = self._writer.former_content(path) if is_unchanged else None
+        self._writer.add(path, old_ciphertext or self._options.encrypt(self._content(secret)))
 
     def _content(self, stored: dict[str, Any]) -> bytes:
         if self._options.raw:
             return as_file(stored, {})
-        made = applicable(stored)
-        return as_file(made.manifest, made.facts)
+        cleaned = applicable(stored)
+        return as_file(cleaned.manifest, cleaned.facts)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import Discovery, ResourceType
+from orchestrator.spelling import did_you_mean
 
 #: API groups whose objects are metrics. Source: k8s.io/metrics.
 _METRICS_GROUPS = {"metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io"}
@@ -29,38 +29,43 @@ def choose_types(discovery: Discovery, selection: ExportSelection) -> tuple[Reso
 
     Events, metrics and read-only kinds are read only if `kinds` lists them.
     """
-    named = set(_named(discovery, selection.kinds, "--kind"))
-    excluded = set(_named(discovery, selection.excluded, "--exclude"))
-    chosen = named if selection.kinds else {known for known in discovery.types if _is_stored(known)}
-    if selection.namespaces:  # the namespaces themselves have no labels to select
-        chosen = {k for k in chosen if k.namespaced or (k.full_name == "namespaces" and not selection.selector)}
-    return tuple(known for known in discovery.types if known in chosen - excluded)
+    named = set(_resolve_kinds(discovery, selection.kinds, "--kind"))
+    excluded = set(_resolve_kinds(discovery, selection.excluded, "--exclude"))
+    chosen = (
+        named if selection.kinds else {resource for resource in discovery.types if _is_exported_by_default(resource)}
+    )
+    if selection.namespaces:
+        # Of the cluster-scoped kinds, only the Namespaces themselves are exported, and only without a label selector.
+        cluster_scoped = () if selection.selector else ("namespaces",)
+        chosen = {resource for resource in chosen if resource.namespaced or resource.full_name in cluster_scoped}
+    return tuple(resource for resource in discovery.types if resource in chosen - excluded)
 
 
 def relevant_failures(failed: Mapping[str, str], selection: ExportSelection) -> dict[str, str]:
     """Return the APIs whose discovery failed, and that would have been exported."""
 
-    def concerns(version: str) -> bool:
+    def is_relevant(version: str) -> bool:
         group = version.partition("/")[0]
-        return group in selection.kinds if selection.kinds else group not in {*selection.excluded, *_METRICS_GROUPS}
+        if selection.kinds:
+            return group in selection.kinds
+        return group not in selection.excluded and group not in _METRICS_GROUPS
 
-    return {version: why for version, why in failed.items() if concerns(version)}
-
-
-def _is_stored(known: ResourceType) -> bool:
-    return "create" in known.verbs and known.name != "events" and known.group not in _METRICS_GROUPS
+    return {version: why for version, why in failed.items() if is_relevant(version)}
 
 
-def _named(discovery: Discovery, names: Sequence[str], flag: str) -> Iterable[ResourceType]:
+def _is_exported_by_default(resource: ResourceType) -> bool:
+    return "create" in resource.verbs and resource.name != "events" and resource.group not in _METRICS_GROUPS
+
+
+def _resolve_kinds(discovery: Discovery, names: Sequence[str], flag: str) -> Iterable[ResourceType]:
     """Yield the kinds that a flag selects. `pods` does not include pod metrics."""
-    groups = {version.partition("/")[0] for version in discovery.failed}
+    unavailable_groups = {version.partition("/")[0] for version in discovery.failed}
     for name in names:
-        called = [known for known in discovery.types if known.is_selected_by(name)]
-        if not called and name not in groups:
-            known_names = [known.full_name for known in discovery.types]
-            close = difflib.get_close_matches(name.lower(), known_names, 3)
+        matches = [resource for resource in discovery.types if resource.is_selected_by(name)]
+        if not matches and name not in unavailable_groups:
+            known_names = [resource.full_name for resource in discovery.types]
             raise BadUsage(
                 f"{flag}={name}: the cluster has no such kind",
-                remedy=f"did you mean {' or '.join(close)}?" if close else suggest.kubectl("api-resources"),
+                remedy=did_you_mean(name.lower(), known_names, otherwise=str(suggest.kubectl("api-resources"))),
             )
-        yield from [known for known in called if _is_stored(known)] or called
+        yield from [resource for resource in matches if _is_exported_by_default(resource)] or matches

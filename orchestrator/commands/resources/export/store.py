@@ -29,56 +29,64 @@ def export_to(
     Without `destinations`, use the default directory. Secret values are not encrypted individually: the whole archive
     is encrypted for `recipients`. `keep` is the retention policy; "" deletes nothing.
     """
-    shown = options.secrets
-    if recipients and shown is not SecretValues.OMIT:
-        shown, options = SecretValues.ENCRYPTED, replace(options, secrets=SecretValues.PLAIN)
+    reported_secrets = options.secrets
+    if recipients and reported_secrets is not SecretValues.OMIT:
+        reported_secrets = SecretValues.ENCRYPTED
+        options = replace(options, secrets=SecretValues.PLAIN)
     policy = retention.parse(keep) if keep else None
     for url in destinations:
         if parse_destination(url).file:
             raise BadUsage(f"--to={url} is a file name for an etcd snapshot", remedy="use a directory or a bucket")
     repository = Repository(app, destinations)
     stores = [open_store(repository, url) for url in repository.urls]
-    at, cluster = app.clock.wall(), app.session.choice.cluster
+    started_at = app.clock.wall()
+    cluster = app.session.choice.cluster
     # Two clusters can have the same name, and be exported at the same time.
-    name, own = f"{backup_name(cluster, at)}-{token_hex(3)}", cluster_id(app)
+    name = f"{backup_name(cluster, started_at)}-{token_hex(3)}"
+    cluster_uid = cluster_id(app)
     with temp_directory() as directory:
         path = directory / f"{name}{ARCHIVE}"
         exported = export(app, replace(options, target=path))
         if recipients:
-            data = encryption.pack(path, directory / f"{path.name}.age", level=None, recipients=recipients)
+            archive = encryption.pack(path, directory / f"{path.name}.age", level=None, recipients=recipients)
         else:
-            data = encryption.measure(path)
+            archive = encryption.measure(path)
         record = ExportRecord(
             name=name,
-            at=at,
+            at=started_at,
             cluster=cluster,
-            cluster_id=own,
+            cluster_id=cluster_uid,
             complete=not exported.unread,
             objects=sum(exported.counts.values()),
             selection=selection_of(options),
             raw=options.raw,
-            secrets=shown.value,
-            data=data,
+            secrets=reported_secrets.value,
+            data=archive,
             recipients=tuple(recipients),
             tool=__version__,
         )
-        urls: list[str] = []
+        stored_urls: list[str] = []
         deleted: set[str] = set()
         failures: list[OrchestratorError] = []
         for url, store in zip(repository.urls, stores, strict=True):
             try:
-                _store(store, directory / data.file, record)
-                urls.append(url)
-                deleted |= set(prune(store, record, policy, at) if policy else ())
+                _upload(store, directory / archive.file, record)
+                stored_urls.append(url)
+                if policy:
+                    deleted.update(prune(store, record, policy, started_at))
             except DESTINATION_ERRORS as err:
                 failures.append(err)
     stored = replace(
-        exported, target=Path(name), secrets=shown, destinations=tuple(urls), deleted=tuple(sorted(deleted))
+        exported,
+        target=Path(name),
+        secrets=reported_secrets,
+        destinations=tuple(stored_urls),
+        deleted=tuple(sorted(deleted)),
     )
     return stored, failures
 
 
-def _store(store: Store, path: Path, record: ExportRecord) -> None:
+def _upload(store: Store, path: Path, record: ExportRecord) -> None:
     """Upload the record, then the archive. The record lets a failed upload be noticed and cleaned up later."""
     store.put_bytes(encode(record), record.name + RECORD)
     try:

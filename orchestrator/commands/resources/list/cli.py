@@ -25,4 +25,4 @@ def listing(source: From = None, *, common: Common) -> None:
     text = lists.text(catalogue, app.clock.wall(), destinations.urls, wide=common.wide)
     show(common.output, lists.document(catalogue), text)
     if catalogue.failed:
-        raise catalogue.failed[0][1]
+        raise catalogue.failed[0].error

@@ -44,15 +44,9 @@ def text(catalogue: ExportCatalogue, now: float, searched: Sequence[str], *, wid
     blocks = []
     for url in dict.fromkeys(export.url for export in catalogue.exports):
         rows = [_row(export, now) for export in catalogue.exports if export.url == url]
-        blocks.append(
-            "\n".join(
-                [
-                    url,
-                    *columns(_HEAD, rows, optional=("ENCRYPTED", "SIZE", "OBJECTS", "SECRETS", "CONTENTS"), wide=wide),
-                ]
-            )
-        )
-    problems = [f"{e.url}: {e.wrong}" for e in catalogue.exports if e.wrong]
+        table = columns(_HEAD, rows, optional=("ENCRYPTED", "SIZE", "OBJECTS", "SECRETS", "CONTENTS"), wide=wide)
+        blocks.append("\n".join([url, *table]))
+    problems = [f"{export.url}: {export.problem}" for export in catalogue.exports if export.problem]
     problems += [str(err) for _, err in catalogue.failed]
     if problems:
         blocks.append("\n".join(["ATTENTION", *bullets(problems)]))
@@ -69,14 +63,22 @@ def _row(export: StoredExport, now: float) -> tuple[str, ...]:
         record.secrets,
         size(record.data.size_bytes),
         "yes" if record.recipients else "no",
-        "DAMAGED" if export.wrong else "complete" if record.complete else "INCOMPLETE",
+        _state(export),
     )
+
+
+def _state(export: StoredExport) -> str:
+    if export.problem:
+        return "DAMAGED"
+    return "complete" if export.record.complete else "INCOMPLETE"
 
 
 def _contents(record: ExportRecord) -> str:
     values = {name: value if isinstance(value, str) else ",".join(value) for name, value in record.selection.items()}
     parts = [f"{name}: {value}" for name, value in values.items()]
-    return "; ".join([*parts, "raw"] if record.raw else parts) or "all"
+    if record.raw:
+        parts.append("raw")
+    return "; ".join(parts) or "all"
 
 
 def document(catalogue: ExportCatalogue) -> ExportList:
@@ -92,7 +94,7 @@ def document(catalogue: ExportCatalogue) -> ExportList:
                 contents=_contents(export.record),
                 encrypted=bool(export.record.recipients),
                 stored_size_bytes=export.record.data.size_bytes,
-                wrong=export.wrong,
+                wrong=export.problem or "",
             )
             for export in catalogue.exports
         ],

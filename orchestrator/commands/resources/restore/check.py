@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from orchestrator.commands.resources.restore.cluster import TargetCluster
@@ -26,45 +26,66 @@ _NO_DRY_RUN = "does not support dry run"
 _FORBIDDEN = 403
 
 
-def why_refused(api: ApiObjects, cluster: TargetCluster, entry: Entry, existing: str) -> str | None:
-    """Return why the API server would refuse an object, "" if it would not, or None if that cannot be known.
+@dataclass(frozen=True, slots=True)
+class Validation:
+    """Whether the API server would accept an object."""
+
+    problem: str | None = None  # why it would not
+    is_conclusive: bool = True
+
+
+_INCONCLUSIVE = Validation(is_conclusive=False)
+
+
+def validate(api: ApiObjects, cluster: TargetCluster, entry: Entry, existing: str) -> Validation:
+    """Validate an object with a server-side dry run.
 
     The API server rejects a dry run in a namespace that does not exist, so such an object is checked in `default`.
     It gets a substitute name if its own is taken there, and so does an object that will be recreated.
     `existing` says what to do with objects that exist: `skip`, `update` or `recreate`.
     """
-    manifest, metadata = entry.manifest, entry.manifest["metadata"]
-    if (why := cluster.why_not_served(manifest)) != "":
-        return why
+    manifest = entry.manifest
+    if cluster.is_kind_added_by_restore(manifest):
+        return _INCONCLUSIVE
+    if problem := cluster.why_not_served(manifest):
+        return Validation(problem)
+    metadata = dict(manifest["metadata"])
     namespace = metadata.get("namespace", "")
-    place = {"namespace": "default"} if namespace and namespace not in cluster.namespaces else {}
-    if not place and not (entry.uid and existing == "recreate"):
+    is_namespace_missing = namespace and namespace not in cluster.namespaces
+    is_recreated = entry.uid and existing == "recreate"
+    if not is_namespace_missing and not is_recreated:
         return _dry_run(api, entry.path, manifest, exists=bool(entry.uid))
-    known = cluster.kind_of(manifest)
-    taken = metadata["name"] in cluster.stored(known, place.get("namespace", namespace))
-    metadata = {**metadata, **place, **({"name": _CHECK_NAME} if taken else {})}
+
+    resource = cluster.kind_of(manifest)
+    if is_namespace_missing:
+        metadata["namespace"] = "default"
+    if metadata["name"] in cluster.existing_metadata(resource, metadata.get("namespace", "")):
+        metadata["name"] = _CHECK_NAME
     manifest = {**manifest, "metadata": metadata}
-    if entry.uid and known.full_name == "services":
+    if entry.uid and resource.full_name == "services":
         with suppress(AttributeError, TypeError):  # the API server refuses fields of a wrong type
             manifest = without_address(without_node_ports(manifest))  # the Service that is to be deleted has them
-    known = replace(known, version=manifest["apiVersion"].rpartition("/")[2])
-    path = known.path(metadata.get("namespace", ""), metadata["name"])
+    resource = replace(resource, version=manifest["apiVersion"].rpartition("/")[2])
+    path = resource.path(metadata.get("namespace", ""), metadata["name"])
     return _dry_run(api, path, manifest, substitute=True)
 
 
 def _dry_run(
     api: ApiObjects, path: str, manifest: Mapping[str, Any], *, exists: bool = False, substitute: bool = False
-) -> str | None:
-    """Ask the API server, and return the same as `why_refused`. `substitute`: the name or namespace was replaced."""
+) -> Validation:
+    """Send the dry run. `substitute` means that the object's name or namespace was replaced for it."""
     try:
         api.write(path, manifest, manager=MANAGER, exists=exists, dry_run=True)
     except ApiError as err:
         if not is_refusal(err):
             raise
-        text, renamed = str(err), manifest["metadata"]["name"] == _CHECK_NAME
+        text = str(err)
+        renamed = manifest["metadata"]["name"] == _CHECK_NAME
         # A Pod can need a ServiceAccount or a priority class that is restored before it.
-        depends = err.status == _FORBIDDEN and (substitute or manifest["kind"] == "Pod")
-        if depends or (substitute and _BY_ADMISSION.search(text)) or (renamed and _BY_NAME.search(text)):
-            return None
-        return None if _NO_DRY_RUN in text else describe_refusal(err)
-    return ""
+        if err.status == _FORBIDDEN and (substitute or manifest["kind"] == "Pod"):
+            return _INCONCLUSIVE
+        may_be_due_to_substitute = (substitute and _BY_ADMISSION.search(text)) or (renamed and _BY_NAME.search(text))
+        if may_be_due_to_substitute or _NO_DRY_RUN in text:
+            return _INCONCLUSIVE
+        return Validation(describe_refusal(err))
+    return Validation()

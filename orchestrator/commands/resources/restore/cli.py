@@ -70,13 +70,13 @@ def restore(
     you pass --existing.
     """
     selection = RestoreSelection(split(namespace), split(kind), split(exclude), everything)
-    names = _names(split(rename))
+    new_names = _parse_renames(split(rename))
     app = application(common)
     with open_export(app, source, origin or (), identity or ()) as path:
         options = restores.ResourceRestoreOptions(
             source=path,
             selection=selection,
-            names=names,
+            names=new_names,
             existing=existing,
             decrypt=decryptor(path, identity) if identity else None,
         )
@@ -89,17 +89,20 @@ def restore(
     outcome = perform.run_plan_or_clean_up(
         app, prepared.plan, clear=prepared.records.clear, failed=lambda _: None, summary=summary
     )
-    more, text, code = result(app, outcome) if outcome.run else _result(prepared.results)
-    done = "restored in part" if code else "restored"
-    perform.finish(app, outcome, common.output, done, more=more, text=text, shown="partly restored" if code else "")
-    if code:
-        raise typer.Exit(code)
+    json_fields, text, exit_code = result(app, outcome) if outcome.run else _result(prepared.results)
+    done = "restored in part" if exit_code else "restored"
+    perform.finish(
+        app, outcome, common.output, done, more=json_fields, text=text, shown="partly restored" if exit_code else ""
+    )
+    if exit_code:
+        raise typer.Exit(exit_code)
 
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
     """Return what a run adds to its result: as JSON, as text, and the exit code."""
-    del shown  # the exit code counts, too
-    return _result(Records(app.reader, next(outcome.plan.steps_of(FinishRestore.Params)).params.plan).results())
+    del shown  # the results are read even if they are not shown, because they decide the exit code
+    finish = next(outcome.plan.steps_of(FinishRestore.Params))
+    return _result(Records(app.reader, finish.params.plan).results())
 
 
 def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
@@ -109,7 +112,7 @@ def _result(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a run, as a word and as text: what remains, and how to delete it."""
-    steps = [p.step for p in outcome.previews]
+    steps = [preview.step for preview in outcome.previews]
     if not steps:
         return "ended", ""
     text = f"The run is closed{perform.suffix(app)}. The objects that it restored remain in the cluster."
@@ -119,14 +122,16 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     return "ended", text
 
 
-def _names(pairs: tuple[str, ...]) -> dict[str, str]:
-    names: dict[str, str] = {}
+def _parse_renames(pairs: tuple[str, ...]) -> dict[str, str]:
+    new_names: dict[str, str] = {}
     for pair in pairs:
         old, _, new = pair.partition("=")
         if not old or not new:
             raise BadUsage(
                 f'invalid --rename "{pair}": expected OLD=NEW', remedy="for example, --rename shop=shop-copy"
             )
-        if names.setdefault(old, new) != new:
-            raise BadUsage(f"--rename: {old} has two new names, {names[old]} and {new}", remedy="use only one of them")
-    return names
+        if new_names.setdefault(old, new) != new:
+            raise BadUsage(
+                f"--rename: {old} has two new names, {new_names[old]} and {new}", remedy="use only one of them"
+            )
+    return new_names

@@ -19,19 +19,23 @@ class TargetCluster:
     """The kinds and the objects of a cluster. Objects are listed once, when they are first asked for."""
 
     def __init__(self, api: ApiObjects) -> None:
-        found = discover(api)
-        self.kinds = {(known.group, known.kind): known for known in found.types}  # by API group and kind
+        discovery = discover(api)
+        self.kinds = {
+            (resource.group, resource.kind): resource for resource in discovery.types
+        }  # by API group and kind
         self._api = api
         self._served = frozenset(self.kinds)
-        self._down = found.failed  # API version -> why the cluster does not serve it now
-        self._undefined: dict[tuple[str, str], str] = {}  # a kind -> its CRD or APIService, which is not restored
-        self._stored: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}
+        self._unavailable = discovery.failed  # API version -> why the cluster does not serve it now
+        self._skipped_definitions: dict[
+            tuple[str, str], str
+        ] = {}  # a kind -> its CRD or APIService, which is not restored
+        self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}
         self._dependents: dict[str, dict[str, str]] = {}
 
     @property
     def namespaces(self) -> Mapping[str, Mapping[str, Any]]:
-        """The namespaces that exist, like `stored`."""
-        return self.stored(self.kinds["", "Namespace"], "")
+        """The namespaces that exist, like `existing_metadata`."""
+        return self.existing_metadata(self.kinds["", "Namespace"], "")
 
     @property
     def identity(self) -> str:
@@ -43,11 +47,12 @@ class TargetCluster:
         return self.kinds.get((api_version.rpartition("/")[0], kind))
 
     def kind_of(self, manifest: Mapping[str, Any]) -> ResourceType:
-        """Return the kind of an object. One that the cluster does not have can be selected, too."""
-        if known := self.find(manifest["apiVersion"], manifest["kind"]):
-            return known
+        """Return the kind of an object. An unknown kind gets a placeholder, so that --kind can still select it."""
+        if resource := self.find(manifest["apiVersion"], manifest["kind"]):
+            return resource
         group, _, version = manifest["apiVersion"].rpartition("/")
-        kind, namespaced = manifest["kind"], "namespace" in manifest["metadata"]
+        kind = manifest["kind"]
+        namespaced = "namespace" in manifest["metadata"]
         return ResourceType(group, version, kind.lower(), kind, namespaced=namespaced, verbs=frozenset())
 
     def add_kinds(self, definition: Mapping[str, Any], index: Mapping[str, Any], *, restored: bool) -> None:
@@ -55,44 +60,46 @@ class TargetCluster:
 
         The index of the export has the kinds of aggregated APIs.
         """
-        for known in _defined(definition, index):
-            key = known.group, known.kind
-            self.kinds.setdefault(key, known)
+        for resource in _kinds_defined_by(definition, index):
+            key = resource.group, resource.kind
+            self.kinds.setdefault(key, resource)
             if not restored:
-                self._undefined[key] = self.kind_of(definition).name
+                self._skipped_definitions[key] = self.kind_of(definition).name
+
+    def is_kind_added_by_restore(self, manifest: Mapping[str, Any]) -> bool:
+        """Whether the cluster will only serve an object's kind once this run has restored its CRD or APIService."""
+        resource = self.kind_of(manifest)
+        key = resource.group, resource.kind
+        return key in self.kinds and key not in self._served and key not in self._skipped_definitions
 
     def why_not_served(self, manifest: Mapping[str, Any]) -> str | None:
-        """Return why the cluster does not serve the kind of an object, or "".
-
-        None: the cluster will serve it, because its CRD or APIService is also restored.
-        """
-        known = self.kind_of(manifest)
-        key = known.group, known.kind
+        """Return why the cluster does not serve an object's kind now; None if it does."""
+        resource = self.kind_of(manifest)
+        key = resource.group, resource.kind
         if key in self._served:
-            return ""
-        definition = self._undefined.get(key)
-        if key in self.kinds and not definition:
             return None
-        first = f"; restore the object that defines it first, with --kind {definition}" if definition else ""
-        return self._down.get(manifest["apiVersion"]) or f"the cluster does not serve this kind{first}"
+        definition = self._skipped_definitions.get(key)
+        hint = f"; restore the object that defines it first, with --kind {definition}" if definition else ""
+        return self._unavailable.get(manifest["apiVersion"]) or f"the cluster does not serve this kind{hint}"
 
-    def stored(self, known: ResourceType, namespace: str) -> Mapping[str, Mapping[str, Any]]:
+    def existing_metadata(self, resource: ResourceType, namespace: str) -> Mapping[str, Mapping[str, Any]]:
         """Return the objects of a kind that exist: name -> `uid`, and `deletionTimestamp` and `finalizers` if any."""
-        key = known.full_name, namespace
-        if key not in self._stored:
-            served = (known.group, known.kind) in self._served
-            pages = self._api.pages(known.path(namespace), {}) if served else ()
-            found = (stored["metadata"] for page in pages for stored in page)
-            self._stored[key] = {
-                metadata["name"]: {name: metadata[name] for name in _METADATA if name in metadata} for metadata in found
-            }
-        return self._stored[key]
+        key = resource.full_name, namespace
+        if key not in self._metadata_cache:
+            by_name = {}
+            if (resource.group, resource.kind) in self._served:
+                for item in self._list(resource, namespace):
+                    metadata = item["metadata"]
+                    by_name[metadata["name"]] = {field: metadata[field] for field in _METADATA if field in metadata}
+            self._metadata_cache[key] = by_name
+        return self._metadata_cache[key]
 
-    def whole(self, group: str, kind: str) -> dict[str, Mapping[str, Any]]:
+    def full_objects(self, group: str, kind: str) -> dict[str, Mapping[str, Any]]:
         """Return the objects of a cluster-wide kind by name, with all fields."""
-        known = self.kinds.get((group, kind))
-        pages = self._api.pages(known.path(), {}) if known else ()
-        return {stored["metadata"]["name"]: stored for page in pages for stored in page}
+        resource = self.kinds.get((group, kind))
+        if resource is None:
+            return {}
+        return {item["metadata"]["name"]: item for item in self._list(resource, "")}
 
     def dependents(self, namespace: str) -> Mapping[str, str]:
         """Return owner UID -> an object in the namespace that it owns and that nothing would recreate.
@@ -100,17 +107,24 @@ class TargetCluster:
         The garbage collector deletes an object with the last of its owners.
         """
         if namespace not in self._dependents:
-            found = {}
-            for known in list(self.kinds.values()):
-                if "create" in known.verbs and known.namespaced == bool(namespace) and known.name != "events":
-                    for page in self._api.pages(known.path(namespace), {}):
-                        for item in page:
-                            stored = {"apiVersion": known.api_version, "kind": known.kind, **item}
-                            for owner in item["metadata"].get("ownerReferences") or ():
-                                if not created_again(stored):
-                                    found[owner["uid"]] = f"{known.kind} {item['metadata']['name']}"
-            self._dependents[namespace] = found
+            dependents = {}
+            for item in self._all_objects(namespace):
+                for owner in item["metadata"].get("ownerReferences") or ():
+                    if not created_again(item):
+                        dependents[owner["uid"]] = f"{item['kind']} {item['metadata']['name']}"
+            self._dependents[namespace] = dependents
         return self._dependents[namespace]
+
+    def _all_objects(self, namespace: str) -> Iterator[dict[str, Any]]:
+        """Yield the objects in a namespace, or the cluster-scoped ones for "". Skip events and read-only kinds."""
+        for resource in list(self.kinds.values()):
+            if "create" in resource.verbs and resource.namespaced == bool(namespace) and resource.name != "events":
+                for item in self._list(resource, namespace):
+                    yield {"apiVersion": resource.api_version, "kind": resource.kind, **item}
+
+    def _list(self, resource: ResourceType, namespace: str) -> Iterator[dict[str, Any]]:
+        for page in self._api.pages(resource.path(namespace), {}):
+            yield from page
 
 
 def may_define_kinds(content: bytes) -> bool:
@@ -118,7 +132,7 @@ def may_define_kinds(content: bytes) -> bool:
     return bool(_DEFINITIONS.search(content.replace(b"\0", b"")))  # UTF-16 contains zero bytes
 
 
-def _defined(manifest: Mapping[str, Any], index: Mapping[str, Any]) -> Iterator[ResourceType]:
+def _kinds_defined_by(manifest: Mapping[str, Any], index: Mapping[str, Any]) -> Iterator[ResourceType]:
     match manifest:
         case {
             "apiVersion": "apiextensions.k8s.io/v1",
@@ -126,11 +140,15 @@ def _defined(manifest: Mapping[str, Any], index: Mapping[str, Any]) -> Iterator[
         }:
             served = tuple(version["name"] for version in versions if version.get("served"))
             first = served[0] if served else ""
-            yield ResourceType(group, first, name, kind, scope == "Namespaced", frozenset(), versions=served)
+            yield ResourceType(
+                group, first, name, kind, namespaced=scope == "Namespaced", verbs=frozenset(), versions=served
+            )
         case {"apiVersion": "apiregistration.k8s.io/v1", "spec": {"group": group, "version": version}}:
-            for known in index.get("kinds", ()):
-                if known["apiVersion"] == f"{group}/{version}":
-                    name, kind, namespaced = known["resource"], known["kind"], known["namespaced"]
-                    yield ResourceType(group, version, name, kind, namespaced, frozenset(), versions=(version,))
+            for resource in index.get("kinds", ()):
+                if resource["apiVersion"] == f"{group}/{version}":
+                    name = resource["resource"]
+                    kind = resource["kind"]
+                    namespaced = resource["namespaced"]
+                    yield ResourceType(group, version, name, kind, namespaced, verbs=frozenset(), versions=(version,))
         case _:
             pass

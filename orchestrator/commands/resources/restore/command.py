@@ -10,27 +10,34 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import structs
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.resources.restore import plan as planner
-from orchestrator.commands.resources.restore.check import why_refused
+from orchestrator.commands.resources.restore.check import Validation, validate
 from orchestrator.commands.resources.restore.cluster import TargetCluster, may_define_kinds
-from orchestrator.commands.resources.restore.needs import Storage, needed_classes, place, why_unbound
+from orchestrator.commands.resources.restore.needs import (
+    ClaimOutcome,
+    ClassReference,
+    Storage,
+    choose_volume,
+    needed_classes,
+    why_unbound,
+)
 from orchestrator.commands.resources.restore.notes import Notes
 from orchestrator.commands.resources.restore.order import wave_of
 from orchestrator.commands.resources.restore.records import Entry, Owner, Records, Result
 from orchestrator.commands.resources.restore.rename import rename, without_address, without_health_check_port
-from orchestrator.commands.resources.restore.safety import CLAIMS, REMADE, why_kept, why_left_out
+from orchestrator.commands.resources.restore.safety import CLAIMS, REMADE, why_left_out, why_not_recreated
 from orchestrator.commands.resources.restore.selection import (
     RestoreSelection,
     check_names,
-    has_to_be_named,
     is_named,
     is_selected,
+    opt_in_category,
 )
 from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.commands.resources.restore.throttle import Throttle
@@ -46,10 +53,12 @@ from orchestrator.output.text import count
 from orchestrator.text import names
 
 #: Matches the API server's error for a cluster IP that is taken or out of range.
-_ADDRESS = re.compile(r"spec\.clusterIPs?\b")
+_CLUSTER_IP_ERROR = re.compile(r"spec\.clusterIPs?\b")
 #: The same for a health check node port, which also cannot be changed in an existing Service.
-_HEALTH_CHECK_PORT = re.compile(r"spec\.healthCheckNodePort|HealthCheck NodePort")
-_VOLUMES, _CLASSES = "persistentvolumes", "storageclasses.storage.k8s.io"
+_HEALTH_CHECK_PORT_ERROR = re.compile(r"spec\.healthCheckNodePort|HealthCheck NodePort")
+_VOLUMES = "persistentvolumes"
+_CLASSES = "storageclasses.storage.k8s.io"
+_SELECT_HINT = "select them with --namespace or --kind, or use --all"
 _BATCH = 64
 _DAY_S = 86400.0
 _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
@@ -93,16 +102,41 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     name = plan_name(planner.KIND, app.clock.wall())
     records = Records(app.reader, name)
     records.create()
-    plans = {step.params.plan for plan, _ in durations(planner.KIND) for step in plan.steps_of(FinishRestore.Params)}
-    records.delete_leftovers(plans, app.clock.wall() - _DAY_S)
+    records.delete_leftovers(_plans_of_runs(), app.clock.wall() - _DAY_S)
     try:
         export = read_export(options.source)
-        home = options.selection.namespaces if len(options.selection.namespaces) == 1 else ()
-        place = next(iter(home), app.session.choice.namespace) or "default"
-        return _Preparation(api, options, records, export, TargetCluster(api), Notes(records), place).run(name)
+        selected = options.selection.namespaces
+        namespace = selected[0] if len(selected) == 1 else app.session.choice.namespace
+        preparation = _Preparation(
+            api=api,
+            options=options,
+            records=records,
+            export=export,
+            cluster=TargetCluster(api),
+            notes=Notes(records),
+            default_namespace=namespace or "default",
+        )
+        return preparation.run(name)
     except BaseException:
         records.clear()
         raise
+
+
+def _plans_of_runs() -> set[str]:
+    """Return the plan names of the restores that have a journal on this machine."""
+    plan_names: set[str] = set()
+    for plan, _ in durations(planner.KIND):
+        plan_names.update(step.params.plan for step in plan.steps_of(FinishRestore.Params))
+    return plan_names
+
+
+class _SelectedObject(NamedTuple):
+    """An object of the export that the options select."""
+
+    resource: ResourceType
+    manifest: dict[str, Any]
+    facts: dict[str, Any]  # see `why_left_out`
+    file: str
 
 
 @dataclass(slots=True)
@@ -115,42 +149,33 @@ class _Preparation:
     export: Export
     cluster: TargetCluster
     notes: Notes
-    home: str  # where objects without a namespace go, as with kubectl
-    places: set[str] = field(default_factory=set)  # the namespaces of the export
-    found: dict[str, ResourceType] = field(default_factory=dict)  # the kinds of the export
-    secrets: list[str] = field(default_factory=list)  # selected Secrets whose values the export does not have
-    claims: list[Entry] = field(default_factory=list)  # they wait until all volumes are known
-    storage: dict[str, dict[str, Mapping[str, Any]]] = field(default_factory=dict)  # volumes and classes to restore
-    needs: dict[tuple[str, str, str], str] = field(default_factory=dict)  # group, kind and name -> who needs that
-    missing: set[str] = field(default_factory=set)  # namespaces to create
-    described: dict[str, dict[str, Any]] = field(default_factory=dict)  # the namespaces of the export, selected or not
-    counts: Counter[str] = field(default_factory=Counter)  # wave -> objects
+    default_namespace: str  # where objects without a namespace go, as with kubectl
+
+    # What the export contains, whether selected or not.
+    export_namespaces: set[str] = field(default_factory=set)
+    export_kinds: dict[str, ResourceType] = field(default_factory=dict)
+    namespace_manifests: dict[str, dict[str, Any]] = field(default_factory=dict)  # by their names after --rename
+
+    # What will be restored.
+    file_by_title: dict[str, str] = field(default_factory=dict)
+    objects_per_wave: Counter[str] = field(default_factory=Counter)
+    new_namespaces: set[str] = field(default_factory=set)
+    claims: list[Entry] = field(default_factory=list)  # PVCs, which wait until all volumes are known
+    storage: dict[str, dict[str, Mapping[str, Any]]] = field(default_factory=dict)  # PVs and classes, by kind and name
+    class_users: dict[ClassReference, str] = field(default_factory=dict)  # class -> an object that needs it
+
+    # What the user is told.
+    secrets_without_values: list[str] = field(default_factory=list)
     left_out: Counter[str] = field(default_factory=Counter)  # what must be selected explicitly -> objects
-    converted: Counter[str] = field(default_factory=Counter)  # a change of versions -> objects
-    stay: int = 0  # objects that exist, and are not touched
-    unchecked: int = 0
+    converted: Counter[str] = field(default_factory=Counter)  # a change of API versions -> objects
+    unchanged_count: int = 0  # objects that exist, and are not touched
+    unvalidated_count: int = 0
     refusals: list[str] = field(default_factory=list)
-    titles: dict[str, str] = field(default_factory=dict)  # of the objects -> their files
 
     def run(self, name: str) -> Prepared:
         options = self.options
         self._check_files()
-        entries = (entry for entry in self._entries() if not self._stays(entry))
-        throttle = Throttle()
-        while batch := list(islice(entries, _BATCH)):
-            for outcome in throttle.attempt_all(batch, self._check):
-                if outcome.error:
-                    raise outcome.error
-                entry, why = outcome.item, outcome.value
-                known = self.cluster.kind_of(entry.manifest)
-                if known.full_name == "services":
-                    entry, why = self._without_unavailable(entry, why)
-                if why:
-                    self.refusals.append(f"  {entry.title}: {why}")
-                self.unchecked += why is None
-                wave = wave_of(known.group, known.kind, entry.manifest["metadata"].get("annotations"))
-                self.records.add(wave, entry)
-                self.counts[wave] += 1
+        self._validate_all(entry for entry in self._entries() if not self._skip_if_existing(entry))
         if self.refusals:
             number = count(len(self.refusals), "object")
             recreate = ", or replace them with --existing recreate" if options.existing is Existing.UPDATE else ""
@@ -158,25 +183,51 @@ class _Preparation:
                 "\n".join([f"the API server would reject {number}; nothing was changed", *self.refusals]),
                 remedy=f"fix the files, or skip objects with --exclude KIND{recreate}",
             )
-        if not self.counts and not self.stay:
-            raise self._nothing()
-        title = f"restore {count(self.counts.total(), 'object')} from {self.export.title}"
+        if not self.objects_per_wave and not self.unchanged_count:
+            raise self._nothing_to_restore_error()
+        title = f"restore {count(self.objects_per_wave.total(), 'object')} from {self.export.title}"
         plan = planner.restore(
-            self.counts, existing=options.existing, name=name, title=title, created=sorted(self.missing)
+            self.objects_per_wave,
+            existing=options.existing,
+            name=name,
+            title=title,
+            created=sorted(self.new_namespaces),
         )
         return Prepared(plan, self.records, tuple(self._notes()), self.records.results())
 
-    def _without_unavailable(self, entry: Entry, why: str | None) -> tuple[Entry, str | None]:
-        """Leave it to the API server to choose what a Service was refused for, and check the Service again."""
-        for refusal, without, change in (
-            (_ADDRESS, without_address, "a new cluster IP"),
-            (_HEALTH_CHECK_PORT, without_health_check_port, "another health check node port"),
+    def _validate_all(self, entries: Iterator[Entry]) -> None:
+        """Validate the objects in batches, and store a copy of each for the run."""
+        throttle = Throttle()
+        while batch := list(islice(entries, _BATCH)):
+            for outcome in throttle.attempt_all(batch, self._validate):
+                if outcome.error:
+                    raise outcome.error
+                if outcome.value:
+                    self._add_to_wave(outcome.item, outcome.value)
+
+    def _add_to_wave(self, entry: Entry, validation: Validation) -> None:
+        resource = self.cluster.kind_of(entry.manifest)
+        if resource.full_name == "services":
+            entry, validation = self._without_rejected_allocations(entry, validation)
+        if validation.problem:
+            self.refusals.append(f"  {entry.title}: {validation.problem}")
+        if not validation.is_conclusive:
+            self.unvalidated_count += 1
+        wave = wave_of(resource.group, resource.kind, entry.manifest["metadata"].get("annotations"))
+        self.records.add(wave, entry)
+        self.objects_per_wave[wave] += 1
+
+    def _without_rejected_allocations(self, entry: Entry, validation: Validation) -> tuple[Entry, Validation]:
+        """Drop a Service's cluster IP or health check port if the API server rejected it, and validate again."""
+        for refusal, drop_field, change in (
+            (_CLUSTER_IP_ERROR, without_address, "a new cluster IP"),
+            (_HEALTH_CHECK_PORT_ERROR, without_health_check_port, "another health check node port"),
         ):
-            if why and refusal.search(why):
-                entry = structs.replace(entry, manifest=without(entry.manifest))
+            if validation.problem and refusal.search(validation.problem):
+                entry = structs.replace(entry, manifest=drop_field(entry.manifest))
                 self.notes.add(f"Services that get {change}, because theirs is unavailable", entry.title)
-                why = self._check(entry)
-        return entry, why
+                validation = self._validate(entry)
+        return entry, validation
 
     def _notes(self) -> Iterator[str]:
         if not self.export.index.get("complete", True):
@@ -184,30 +235,30 @@ class _Preparation:
                 ", ".join(self.export.index.get("unread", ())) or "everything after the point where it was interrupted"
             )
             yield f"the export is incomplete: it lacks {lacks}"
-        for what, number in self.left_out.items():
-            yield f"skipping {what} ({count(number, 'object')}); select them with --namespace or --kind, or use --all"
+        for category, number in self.left_out.items():
+            yield f"skipping {category} ({count(number, 'object')}); {_SELECT_HINT}"
         yield from self.export.notes()
         yield from self.notes.lines()
-        if self.stay:
-            yield f"skipping {count(self.stay, 'object')} already in the cluster (see --existing)"
-        if self.secrets:
-            lacking = count(len(self.secrets), "Secret")
-            yield f"skipping {lacking} exported without values: {names(self.secrets)}"
+        if self.unchanged_count:
+            yield f"skipping {count(self.unchanged_count, 'object')} already in the cluster (see --existing)"
+        if self.secrets_without_values:
+            lacking = count(len(self.secrets_without_values), "Secret")
+            yield f"skipping {lacking} exported without values: {names(self.secrets_without_values)}"
         for versions, number in self.converted.items():
             yield f"converting {count(number, 'object')}: {versions}"
-        if self.unchecked:
-            yield f"{count(self.unchecked, 'object')} could not be validated in advance"
+        if self.unvalidated_count:
+            yield f"{count(self.unvalidated_count, 'object')} could not be validated in advance"
         if self.options.names:
             yield "in renamed namespaces, Services get new IPs and node ports, and PVCs get new volumes"
 
-    def _nothing(self) -> BadUsage:
+    def _nothing_to_restore_error(self) -> BadUsage:
         text = f"{self.export.title} has nothing to restore"
         if self.notes.harmful:
             return BadUsage(f"{text} except objects {next(iter(self.notes.harmful))}", remedy="select them with --kind")
         if self.left_out:
-            what = ", ".join(self.left_out)
-            return BadUsage(f"{text} except {what}", remedy="select them with --namespace or --kind, or use --all")
-        if self.secrets:
+            category = ", ".join(self.left_out)
+            return BadUsage(f"{text} except {category}", remedy=_SELECT_HINT)
+        if self.secrets_without_values:
             return BadUsage(
                 f"{text} except Secrets without values",
                 remedy="export them with --secrets encrypted or --secrets plain",
@@ -220,79 +271,84 @@ class _Preparation:
         """Find kinds that the restore adds to the cluster, and what the export lacks."""
         if not self.export.index.get("complete", True):
             for name in self.export.index.get("unread") or ("the rest of the export",):
-                self.notes.lack(name, "missing from the export")
+                self.notes.report_missing(name, "missing from the export")
         for path, content in self.export.files():
             if may_define_kinds(content):
-                for found in self.export.objects_of(path, content):
-                    restored = self._is_restored(self.cluster.kind_of(found.manifest), "")
-                    with self._naming_file(found):
-                        self.cluster.add_kinds(found.manifest, self.export.index, restored=restored)
+                for exported in self.export.objects_of(path, content):
+                    restored = self._is_restored(self.cluster.kind_of(exported.manifest), "")
+                    with self._reporting_type_errors(exported):
+                        self.cluster.add_kinds(exported.manifest, self.export.index, restored=restored)
             if path.endswith((ENCRYPTED, LEFT_OUT)) and (ref := parse_path(path)):
                 self._check_secret(path, ref)
 
     def _check_secret(self, path: str, ref: ObjectPath) -> None:
-        known = self.cluster.kinds["", "Secret"]
-        self.places.add(ref.namespace)
-        self.found[known.full_name] = known
-        if not self._is_restored(known, ref.namespace):
+        resource = self.cluster.kinds["", "Secret"]
+        self.export_namespaces.add(ref.namespace)
+        self.export_kinds[resource.full_name] = resource
+        if not self._is_restored(resource, ref.namespace):
             return
         if path.endswith(LEFT_OUT):
             namespace = self.options.names.get(ref.namespace, ref.namespace)
-            self.secrets.append(f"{ref.namespace}/{ref.name}")
-            if ref.name not in self.cluster.stored(known, namespace):
-                self.notes.lack(f"secrets {namespace}/{ref.name}", "exported without its values")
+            self.secrets_without_values.append(f"{ref.namespace}/{ref.name}")
+            if ref.name not in self.cluster.existing_metadata(resource, namespace):
+                self.notes.report_missing(f"secrets {namespace}/{ref.name}", "exported without its values")
         elif not self.options.decrypt:
             raise BadUsage(f"{path} is encrypted", remedy="add --identity FILE, or skip Secrets with --exclude secrets")
 
-    def _is_restored(self, known: ResourceType, place: str) -> bool:
+    def _is_restored(self, resource: ResourceType, namespace: str) -> bool:
         selection = self.options.selection
-        return is_selected(selection, known, place) and not has_to_be_named(selection, known, place)
+        return is_selected(selection, resource, namespace) and not opt_in_category(selection, resource, namespace)
 
-    def _selected(self) -> Iterator[tuple[ResourceType, dict[str, Any], dict[str, Any], str]]:
-        """Yield kind, manifest, facts and file of each selected object, with the new names of namespaces."""
+    def _selected(self) -> Iterator[_SelectedObject]:
+        """Yield each selected object, with the new names of namespaces."""
         selection = self.options.selection
-        for found in self.export.objects(self.options.decrypt):
-            with self._naming_file(found):
-                if "uid" in found.manifest["metadata"] and created_again(found.manifest):
+        for exported in self.export.objects(self.options.decrypt):
+            with self._reporting_type_errors(exported):
+                if "uid" in exported.manifest["metadata"] and created_again(exported.manifest):
                     continue
-                made = applicable(found.manifest)
-                origin = self._origin(found.manifest)
-            manifest, facts = dict(made.manifest), {**made.facts, **found.facts, "origin": origin}
-            known = self.cluster.kind_of(manifest)
+                cleaned = applicable(exported.manifest)
+                origin = self._origin(exported.manifest)
+            manifest = dict(cleaned.manifest)
+            facts = {**cleaned.facts, **exported.facts, "origin": origin}
+            resource = self.cluster.kind_of(manifest)
             metadata = dict(manifest["metadata"])
-            place = metadata.pop("namespace", "") or self.home
-            manifest["metadata"] = {"namespace": place, **metadata} if known.namespaced else metadata
-            place = _place(known, manifest)
-            self.places |= {place} - {""}
-            self.found[known.full_name] = known
-            if known.full_name == "namespaces":
-                with self._naming_file(found):
-                    self.described[self.options.names.get(place, place)] = rename(manifest, self.options.names)
-            if not is_selected(selection, known, place):
+            namespace = metadata.pop("namespace", "") or self.default_namespace
+            manifest["metadata"] = {"namespace": namespace, **metadata} if resource.namespaced else metadata
+            namespace = _namespace_of(resource, manifest)
+            if namespace:
+                self.export_namespaces.add(namespace)
+            self.export_kinds[resource.full_name] = resource
+            if resource.full_name == "namespaces":
+                with self._reporting_type_errors(exported):
+                    self.namespace_manifests[self.options.names.get(namespace, namespace)] = rename(
+                        manifest, self.options.names
+                    )
+            if not is_selected(selection, resource, namespace):
                 continue
-            if what := has_to_be_named(selection, known, place):
-                self.left_out[what] += 1
-                self.records.report(Result("", _title(known, manifest), "left out", f"part of {what}"))
+            if category := opt_in_category(selection, resource, namespace):
+                self.left_out[category] += 1
+                self.records.report(Result("", _title(resource, manifest), "left out", f"part of {category}"))
                 continue
-            with self._naming_file(found):
+            with self._reporting_type_errors(exported):
                 manifest = rename(manifest, self.options.names)
-            yield known, manifest, facts, found.path
+            yield _SelectedObject(resource, manifest, facts, exported.path)
 
     def _origin(self, manifest: Mapping[str, Any]) -> str | None:
-        """Return whether an object comes from this cluster or another one, for `why_left_out`."""
-        known, here = self.export.index.get("cluster"), self.cluster.identity
+        """Return `same` or `other` for the cluster that an object comes from; None if it is handwritten."""
+        source_cluster = self.export.index.get("cluster")
+        target_cluster = self.cluster.identity
         if not self.export.index and "uid" not in manifest["metadata"]:
             return None
-        return "same" if known and known == here else "other"
+        return "same" if source_cluster and source_cluster == target_cluster else "other"
 
     @contextmanager
-    def _naming_file(self, found: ExportedObject) -> Iterator[None]:
+    def _reporting_type_errors(self, exported: ExportedObject) -> Iterator[None]:
         """Report the file of an object whose fields have the wrong type, such as a string instead of a map."""
         try:
             yield
         except (AttributeError, KeyError, TypeError) as err:
             raise BadUsage(
-                f"{self.export.name_of(found.path)}: a field of this {found.manifest['kind']} has the wrong type",
+                f"{self.export.name_of(exported.path)}: a field of this {exported.manifest['kind']} has the wrong type",
                 remedy="fix or remove the file",
             ) from err
 
@@ -300,99 +356,108 @@ class _Preparation:
 
     def _entries(self) -> Iterator[Entry]:
         """Yield what to restore. Namespaces that are missing are created, whatever is selected."""
-        for known, manifest, facts, file in self._selected():
-            place = _place(known, manifest)
-            if "deletionTimestamp" in self.cluster.namespaces.get(place, ()):
-                wait = suggest.kubectl("wait --for=delete", f"namespace/{place}", "--timeout=5m")
+        for resource, manifest, facts, file in self._selected():
+            namespace = _namespace_of(resource, manifest)
+            if "deletionTimestamp" in self.cluster.namespaces.get(namespace, ()):
+                wait = suggest.kubectl("wait --for=delete", f"namespace/{namespace}", "--timeout=5m")
                 raise Refused(
-                    f"namespace {place} is being deleted; nothing was changed",
+                    f"namespace {namespace} is being deleted; nothing was changed",
                     remedy=f"wait until it is gone: {wait}",
                 )
-            entry = self._entry(known, manifest, facts, file)
-            if self._does_harm(known, entry, facts):
+            entry = self._entry(resource, manifest, facts, file)
+            if self._skip_if_harmful(resource, entry, facts):
                 continue
-            if place and place not in self.cluster.namespaces:
-                self.missing.add(place)
-            if known.full_name in (_VOLUMES, _CLASSES):
-                self.storage.setdefault(known.full_name, {})[manifest["metadata"]["name"]] = manifest
+            if namespace and namespace not in self.cluster.namespaces:
+                self.new_namespaces.add(namespace)
+            if resource.full_name in (_VOLUMES, _CLASSES):
+                self.storage.setdefault(resource.full_name, {})[manifest["metadata"]["name"]] = manifest
             if not entry.uid:
-                self.needs |= dict.fromkeys(needed_classes(manifest), entry.title)
-            if known.full_name == CLAIMS:
+                self.class_users |= dict.fromkeys(needed_classes(manifest), entry.title)
+            if resource.full_name == CLAIMS:
                 self.claims.append(entry)
             else:
                 yield entry
-        yield from self._place_claims()
-        self._find_classes()
-        options, kinds = self.options, tuple(self.found.values())
-        check_names(options.selection, options.names, self.places, kinds, tuple(self.cluster.kinds.values()))
-        for name in sorted(self.missing):
-            if f"namespaces {name}" not in self.titles:
+        yield from self._claim_entries()
+        self._report_missing_classes()
+        options = self.options
+        kinds = tuple(self.export_kinds.values())
+        check_names(options.selection, options.names, self.export_namespaces, kinds, tuple(self.cluster.kinds.values()))
+        for name in sorted(self.new_namespaces):
+            if f"namespaces {name}" not in self.file_by_title:
                 bare = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
-                yield self._entry(self.cluster.kinds["", "Namespace"], self.described.get(name, bare), {}, "")
+                yield self._entry(self.cluster.kinds["", "Namespace"], self.namespace_manifests.get(name, bare), {}, "")
 
-    def _entry(self, known: ResourceType, manifest: dict[str, Any], facts: Mapping[str, Any], file: str) -> Entry:
-        version, metadata = manifest["apiVersion"].rpartition("/")[2], manifest["metadata"]
-        if version in known.versions:
-            known = replace(known, version=version)
-        elif known.versions:
-            self.converted[f"{manifest['apiVersion']} → {known.api_version}"] += 1
-            manifest = {**manifest, "apiVersion": known.api_version}
+    def _entry(self, resource: ResourceType, manifest: dict[str, Any], facts: Mapping[str, Any], file: str) -> Entry:
+        version = manifest["apiVersion"].rpartition("/")[2]
+        metadata = manifest["metadata"]
+        if version in resource.versions:
+            resource = replace(resource, version=version)
+        elif resource.versions:
+            self.converted[f"{manifest['apiVersion']} → {resource.api_version}"] += 1
+            manifest = {**manifest, "apiVersion": resource.api_version}
         namespace = metadata.get("namespace", "")
-        title = _title(known, manifest)
-        if title in self.titles:
+        title = _title(resource, manifest)
+        if title in self.file_by_title:
             remedy = "choose another name with --rename" if self.options.names else "remove one of its files"
-            files = " and ".join(map(self.export.name_of, (self.titles[title], file)))
+            files = " and ".join(map(self.export.name_of, (self.file_by_title[title], file)))
             raise BadUsage(f"{title} would be restored twice, from {files}", remedy=remedy)
-        self.titles[title] = file
-        stored = self.cluster.stored(known, namespace).get(metadata["name"], {})
+        self.file_by_title[title] = file
+        stored = self.cluster.existing_metadata(resource, namespace).get(metadata["name"], {})
         if "deletionTimestamp" in stored:
             self.refusals.append(f"  {title}: it is being deleted; wait until it is gone")
         if "lastApplied" in facts:
             annotations = {**(metadata.get("annotations") or {}), LAST_APPLIED: facts["lastApplied"]}
             manifest = {**manifest, "metadata": {**metadata, "annotations": annotations}}
         owners = tuple(self._owner(owner, namespace) for owner in facts.get("ownerReferences", ()))
-        path, managers = known.path(namespace, metadata["name"]), tuple(facts.get("managedFields", ()))
-        return Entry(title, path, manifest, stored.get("uid", ""), owners, managers)
+        return Entry(
+            title=title,
+            path=resource.path(namespace, metadata["name"]),
+            manifest=manifest,
+            uid=stored.get("uid", ""),
+            owners=owners,
+            managers=tuple(facts.get("managedFields", ())),
+        )
 
     def _owner(self, owner: Mapping[str, Any], namespace: str) -> Owner:
-        known = self.cluster.find(owner["apiVersion"], owner["kind"])
-        path = known.path(namespace if known.namespaced else "", owner["name"]) if known else ""
-        version = known.api_version if known else owner["apiVersion"]
+        resource = self.cluster.find(owner["apiVersion"], owner["kind"])
+        path = resource.path(namespace if resource.namespaced else "", owner["name"]) if resource else ""
+        version = resource.api_version if resource else owner["apiVersion"]
         return Owner(version, owner["kind"], owner["name"], path, owner.get("controller", False))
 
-    def _stays(self, entry: Entry) -> bool:
-        """Whether the object exists, and is left unchanged. If so, record that as its result."""
+    def _skip_if_existing(self, entry: Entry) -> bool:
+        """Skip an existing object that must stay unchanged, and record that. Return whether it was skipped."""
         stays = bool(entry.uid) and self.options.existing is Existing.SKIP
         if entry.uid and self.options.existing is Existing.RECREATE:
-            known, metadata = self.cluster.kind_of(entry.manifest), entry.manifest["metadata"]
+            resource = self.cluster.kind_of(entry.manifest)
+            metadata = entry.manifest["metadata"]
             namespace = metadata.get("namespace", "")
-            stored = self.cluster.stored(known, namespace)[metadata["name"]]
-            if why := why_kept(known, stored, lambda: self.cluster.dependents(namespace)):
+            stored = self.cluster.existing_metadata(resource, namespace)[metadata["name"]]
+            if why := why_not_recreated(resource, stored, lambda: self.cluster.dependents(namespace)):
                 self.notes.add(f"not recreated, because {why} (see --existing update)", entry.title)
                 stays = True
         if stays:
             self.records.report(Result("", entry.title, "existing"))
-            self.stay += 1
+            self.unchanged_count += 1
         return stays
 
-    def _does_harm(self, known: ResourceType, entry: Entry, facts: Mapping[str, Any]) -> bool:
-        """Whether an object is skipped, because it would do harm and --kind does not select it."""
-        if (entry.uid and self.options.existing is Existing.SKIP) or is_named(known, self.options.selection.kinds):
+    def _skip_if_harmful(self, resource: ResourceType, entry: Entry, facts: Mapping[str, Any]) -> bool:
+        """Skip an object that would do harm, unless --kind selects it. Return whether it was skipped."""
+        if (entry.uid and self.options.existing is Existing.SKIP) or is_named(resource, self.options.selection.kinds):
             return False
-        harm = why_left_out(known, entry.manifest, facts)
+        harm = why_left_out(resource, entry.manifest, facts)
         if harm:
             self.notes.leave_out(entry.title, harm)
         return bool(harm)
 
     # ---- what objects need -------------------------------------------------------------------------------------------
 
-    def _place_claims(self) -> Iterator[Entry]:
+    def _claim_entries(self) -> Iterator[Entry]:
         """Yield the PVCs; new ones with the volume that they will get."""
         if not self.claims:
             return
         try:
-            volumes = {**self.cluster.whole("", "PersistentVolume"), **self.storage.get(_VOLUMES, {})}
-            classes = {**self.cluster.whole("storage.k8s.io", "StorageClass"), **self.storage.get(_CLASSES, {})}
+            volumes = {**self.cluster.full_objects("", "PersistentVolume"), **self.storage.get(_VOLUMES, {})}
+            classes = {**self.cluster.full_objects("storage.k8s.io", "StorageClass"), **self.storage.get(_CLASSES, {})}
             storage = Storage(volumes, classes)
         except ApiForbidden:  # a user of a single namespace
             storage = None
@@ -400,53 +465,58 @@ class _Preparation:
             if entry.uid:
                 if why := why_unbound(self.api.found(entry.path) or {}, storage):
                     self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
-                    self.notes.lack(entry.title, f"the PVC has no volume: {why}")
+                    self.notes.report_missing(entry.title, f"the PVC has no volume: {why}")
                 yield entry
                 continue
-            found = place(entry.manifest, storage)
-            if not found.keeps and any(owner.controller for owner in entry.owners):
+            outcome = choose_volume(entry.manifest, storage)
+            if not outcome.volume and any(owner.controller for owner in entry.owners):
                 self.notes.leave_out(entry.title, REMADE)
-                continue
-            manifest = entry.manifest
-            if found.keeps:
-                self.notes.add("PVCs that get their volume and data back", f"{entry.title} ({found.keeps})")
             else:
-                spec = {key: value for key, value in (manifest.get("spec") or {}).items() if key != "volumeName"}
-                manifest = {**manifest, "spec": spec}
-            if found.pending:
-                self.notes.add("PVCs that get no volume and stay Pending", f"{entry.title} ({found.pending})")
-            elif found.lost:
-                self.notes.add("PVCs that get a new, empty volume", f"{entry.title} ({found.lost})")
-            volume = f"/api/v1/persistentvolumes/{found.keeps}" if found.keeps else ""
-            yield structs.replace(
-                entry, manifest=manifest, volume=volume, released_by=found.released_by, pending=found.pending
-            )
+                yield self._with_volume(entry, outcome)
 
-    def _find_classes(self) -> None:
+    def _with_volume(self, claim: Entry, outcome: ClaimOutcome) -> Entry:
+        """Return a new PVC with its old volume or without any, and add a note about it."""
+        manifest = claim.manifest
+        if outcome.volume:
+            self.notes.add("PVCs that get their volume and data back", f"{claim.title} ({outcome.volume})")
+        else:
+            spec = {key: value for key, value in (manifest.get("spec") or {}).items() if key != "volumeName"}
+            manifest = {**manifest, "spec": spec}
+        if outcome.why_pending:
+            self.notes.add("PVCs that get no volume and stay Pending", f"{claim.title} ({outcome.why_pending})")
+        elif outcome.why_lost:
+            self.notes.add("PVCs that get a new, empty volume", f"{claim.title} ({outcome.why_lost})")
+        volume = f"/api/v1/persistentvolumes/{outcome.volume}" if outcome.volume else ""
+        return structs.replace(
+            claim, manifest=manifest, volume=volume, released_by=outcome.released_by, pending=outcome.why_pending
+        )
+
+    def _report_missing_classes(self) -> None:
         """Report classes that pods need, and that neither the cluster nor the restore has."""
-        for (group, kind, name), title in self.needs.items():
-            known = self.cluster.kinds.get((group, kind))
-            if known and f"{known.full_name} {name}" not in self.titles:
+        for (group, kind, name), title in self.class_users.items():
+            resource = self.cluster.kinds.get((group, kind))
+            if resource and f"{resource.full_name} {name}" not in self.file_by_title:
                 with suppress(ApiForbidden):
-                    if name not in self.cluster.stored(known, ""):
-                        missing = f"{known.full_name} {name}"
+                    if name not in self.cluster.existing_metadata(resource, ""):
+                        missing = f"{resource.full_name} {name}"
                         self.notes.add(
                             "classes missing from the cluster (restore them first with --kind)",
                             f"{missing} for {title}",
                         )
-                        self.notes.lack(missing, f"{title} needs it, but the cluster does not have it")
+                        self.notes.report_missing(missing, f"{title} needs it, but the cluster does not have it")
 
-    def _check(self, entry: Entry) -> str | None:
-        return why_refused(self.api, self.cluster, entry, self.options.existing)
+    def _validate(self, entry: Entry) -> Validation:
+        return validate(self.api, self.cluster, entry, self.options.existing)
 
 
-def _place(known: ResourceType, manifest: Mapping[str, Any]) -> str:
+def _namespace_of(resource: ResourceType, manifest: Mapping[str, Any]) -> str:
     """Return the namespace that an object belongs to. A Namespace belongs to itself."""
     metadata = manifest["metadata"]
-    return str(metadata["name"] if known.full_name == "namespaces" else metadata.get("namespace", ""))
+    return str(metadata["name"] if resource.full_name == "namespaces" else metadata.get("namespace", ""))
 
 
-def _title(known: ResourceType, manifest: Mapping[str, Any]) -> str:
+def _title(resource: ResourceType, manifest: Mapping[str, Any]) -> str:
     metadata = manifest["metadata"]
     namespace = metadata.get("namespace", "")
-    return f"{known.full_name} {f'{namespace}/' if namespace else ''}{metadata['name']}"
+    name = f"{namespace}/{metadata['name']}" if namespace else metadata["name"]
+    return f"{resource.full_name} {name}"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 #: Source: storage.k8s.io/v1, StorageClass, `provisioner`: the value for classes without dynamic provisioning.
-_BY_HAND = "kubernetes.io/no-provisioner"
-_RECREATE = "; delete the PVC, and restore it again"
-_DEFAULT = "storageclass.kubernetes.io/is-default-class"
+_NO_PROVISIONER = "kubernetes.io/no-provisioner"
+_RECREATE_HINT = "; delete the PVC, and restore it again"
+_DEFAULT_CLASS_ANNOTATION = "storageclass.kubernetes.io/is-default-class"
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,13 +24,21 @@ class Storage:
 class ClaimOutcome:
     """What happens to a restored PVC."""
 
-    keeps: str = ""  # the volume that it had before, with its data
+    volume: str = ""  # the volume that it had before, with its data
     released_by: str = ""  # the UID of the deleted claim that the volume still has
-    lost: str = ""  # why it does not get the volume that it had before
-    pending: str = ""  # why it gets no volume at all
+    why_lost: str = ""  # why it does not get the volume that it had before
+    why_pending: str = ""  # why it gets no volume at all
 
 
-def place(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOutcome:
+class ClassReference(NamedTuple):
+    """A PriorityClass, RuntimeClass or IngressClass that an object refers to."""
+
+    group: str
+    kind: str
+    name: str
+
+
+def choose_volume(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOutcome:
     """Choose the volume for a PVC.
 
     `storage` is what the cluster has, and what is restored with the claim; None if this user may not see that.
@@ -40,27 +48,27 @@ def place(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOutcome:
     spec = claim.get("spec") or {}
     name = spec.get("volumeName", "")
     if storage is None:
-        return ClaimOutcome(lost=f"no permission to read volume {name}" if name else "")
-    lost = ""
+        return ClaimOutcome(why_lost=f"no permission to read volume {name}" if name else "")
+    why_lost = ""
     if name:
         volume = storage.volumes.get(name)
-        lost = _why_lost(name, volume, claim["metadata"])
-        if volume and not lost:
-            return ClaimOutcome(name, (volume["spec"].get("claimRef") or {}).get("uid", ""))
-    return ClaimOutcome(lost=lost, pending=_why_pending(spec, storage))
+        why_lost = _why_lost(name, volume, claim["metadata"])
+        if volume and not why_lost:
+            return ClaimOutcome(volume=name, released_by=(volume["spec"].get("claimRef") or {}).get("uid", ""))
+    return ClaimOutcome(why_lost=why_lost, why_pending=_why_pending(spec, storage))
 
 
 def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
     """Return why an existing PVC remains unbound, or "". Its volume cannot be changed."""
     phase = (claim.get("status") or {}).get("phase")
     if phase == "Lost":
-        return f"its volume was deleted{_RECREATE}"
+        return f"its volume was deleted{_RECREATE_HINT}"
     if phase != "Pending":
         return ""
-    found = place(claim, storage)
-    if found.released_by and found.released_by != claim["metadata"]["uid"]:
-        return f"volume {found.keeps} is still bound to a deleted PVC{_RECREATE}"
-    return f"{found.lost}{_RECREATE}" if found.lost else found.pending
+    outcome = choose_volume(claim, storage)
+    if outcome.released_by and outcome.released_by != claim["metadata"]["uid"]:
+        return f"volume {outcome.volume} is still bound to a deleted PVC{_RECREATE_HINT}"
+    return f"{outcome.why_lost}{_RECREATE_HINT}" if outcome.why_lost else outcome.why_pending
 
 
 def _why_lost(name: str, volume: Mapping[str, Any] | None, claim: Mapping[str, Any]) -> str:
@@ -68,39 +76,43 @@ def _why_lost(name: str, volume: Mapping[str, Any] | None, claim: Mapping[str, A
     if volume is None:
         return f"volume {name} no longer exists"
     spec = volume["spec"]
-    owner = spec.get("claimRef") or {}
-    if owner and (owner.get("namespace"), owner.get("name")) != (claim.get("namespace"), claim["name"]):
-        return f"volume {name} is bound to PVC {owner.get('namespace')}/{owner.get('name')}"
+    claim_ref = spec.get("claimRef") or {}
+    if claim_ref and (claim_ref.get("namespace"), claim_ref.get("name")) != (claim.get("namespace"), claim["name"]):
+        return f"volume {name} is bound to PVC {claim_ref.get('namespace')}/{claim_ref.get('name')}"
     # Once the claim is gone, the disk is deleted, now or at the next attempt.
-    deletes = owner.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
-    return f"volume {name} is being deleted" if deletes or "deletionTimestamp" in volume["metadata"] else ""
+    is_reclaimed = claim_ref.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
+    return f"volume {name} is being deleted" if is_reclaimed or "deletionTimestamp" in volume["metadata"] else ""
+
+
+def _is_default(storage_class: Mapping[str, Any]) -> bool:
+    annotations = storage_class["metadata"].get("annotations") or {}
+    return annotations.get(_DEFAULT_CLASS_ANNOTATION) == "true"
 
 
 def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
     """Return why a PVC cannot get a new volume, or ""."""
-    name = spec.get("storageClassName")
-    if name is None:
-        marks = (stored["metadata"].get("annotations") or {} for stored in storage.classes.values())
-        if any(mark.get(_DEFAULT) == "true" for mark in marks):
-            return ""
-    free = (
+    class_name = spec.get("storageClassName")
+    if class_name is None and any(map(_is_default, storage.classes.values())):
+        return ""
+    free_volumes = (
         volume["spec"]
         for volume in storage.volumes.values()
         if not (volume["spec"].get("claimRef") or "deletionTimestamp" in volume["metadata"])
     )
-    if any(volume.get("storageClassName", "") == (name or "") for volume in free):
+    if any(volume.get("storageClassName", "") == (class_name or "") for volume in free_volumes):
         return ""
-    if name is None:
+    if class_name is None:
         return "the cluster has no default storage class, and no free volume without a class"
-    if name and name not in storage.classes:
-        return f"the cluster has no storage class {name}, and no free volume of that class"
-    if name and storage.classes[name].get("provisioner") != _BY_HAND:
+    if class_name and class_name not in storage.classes:
+        return f"the cluster has no storage class {class_name}, and no free volume of that class"
+    if class_name and storage.classes[class_name].get("provisioner") != _NO_PROVISIONER:
         return ""
-    return f"nothing provisions volumes {f'of class {name}' if name else 'without a class'}, and none is free"
+    volumes = f"volumes of class {class_name}" if class_name else "volumes without a class"
+    return f"nothing provisions {volumes}, and none is free"
 
 
-def needed_classes(manifest: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
-    """Yield API group, kind and name of the classes without which pods do not start, or nobody serves an Ingress."""
+def needed_classes(manifest: Mapping[str, Any]) -> Iterator[ClassReference]:
+    """Yield the classes without which pods do not start, or nobody serves an Ingress."""
     spec = manifest.get("spec") or {}
     template = (spec.get("jobTemplate") or {}).get("spec") or spec
     pod = (template.get("template") or {}).get("spec") or spec
@@ -110,4 +122,4 @@ def needed_classes(manifest: Mapping[str, Any]) -> Iterator[tuple[str, str, str]
         (spec, "ingressClassName", "networking.k8s.io", "IngressClass"),
     ):
         if name := fields.get(field):
-            yield group, kind, name
+            yield ClassReference(group, kind, name)

@@ -17,7 +17,7 @@ class Notes:
 
     def __init__(self, records: Records) -> None:
         self.harmful: dict[str, list[str]] = {}  # the harm that objects would do -> their titles
-        self._others: dict[str, list[str]] = {}
+        self._titles_by_heading: dict[str, list[str]] = {}
         self._records = records
 
     def leave_out(self, title: str, harm: str) -> None:
@@ -25,13 +25,13 @@ class Notes:
         self.harmful.setdefault(harm, []).append(title)
         self._records.report(Result("", title, "left out", harm))
 
-    def lack(self, title: str, why: str) -> None:
+    def report_missing(self, title: str, why: str) -> None:
         """Count an object that is needed, and that neither the export nor the cluster has."""
         self._records.report(Result("", title, "failed", why))
 
-    def add(self, what: str, title: str) -> None:
-        """List an object under the heading `what`."""
-        self._others.setdefault(what, []).append(title)
+    def add(self, heading: str, title: str) -> None:
+        """List an object under a heading."""
+        self._titles_by_heading.setdefault(heading, []).append(title)
 
     def lines(self) -> Iterator[str]:
         """Yield a line for each harm, and for each other heading."""
@@ -39,5 +39,5 @@ class Notes:
             kinds = ",".join(dict.fromkeys(title.partition(" ")[0] for title in titles))
             left_out = f"skipping {count(len(titles), 'object')} {harm}: {names(titles, _MAX_NAMES)}"
             yield f"{left_out}; to restore them: --kind {kinds}"
-        for what, titles in self._others.items():
-            yield f"{what}: {names(titles, _MAX_NAMES)}"
+        for heading, titles in self._titles_by_heading.items():
+            yield f"{heading}: {names(titles, _MAX_NAMES)}"

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+_DEFINITIONS = "definitions"
+NAMESPACES = "namespaces"
+_STORAGE = "storage-and-priorities"
+_ACCOUNTS = "accounts-and-roles"
+_SETTINGS = "settings-and-claims"
+_SERVICES = "services-and-policies"
+_WORKLOADS = "workloads"
+_APIS = "aggregated-apis"
+_CUSTOM = "custom-resources"
+_ADMISSION = "admission"
 #: The waves, in their order. ServiceAccounts precede Secrets: a token without its account is deleted. The servers of
 #: aggregated APIs are workloads, and their objects are custom resources.
-WAVES = (
-    "definitions", "namespaces", "storage-and-priorities", "accounts-and-roles", "settings-and-claims",
-    "services-and-policies", "workloads", "aggregated-apis", "custom-resources", "admission",
-)  # fmt: skip
-_DEFINITIONS, NAMESPACES, _STORAGE, _ACCOUNTS, _SETTINGS, _SERVICES, _WORKLOADS, _APIS, _CUSTOM, _ADMISSION = WAVES
+WAVES = (_DEFINITIONS, NAMESPACES, _STORAGE, _ACCOUNTS, _SETTINGS, _SERVICES, _WORKLOADS, _APIS, _CUSTOM, _ADMISSION)
 
-#: The other API groups of Kubernetes itself. Groups in neither list have custom resources, or are aggregated APIs.
+#: Built-in API groups that are not in `_GROUPS`. All other groups have custom resources, or are aggregated APIs.
 #: Source: Kubernetes 1.37, `staging/src/k8s.io/api`.
 _BUILT_IN = {
     "", "autoscaling", "certificates.k8s.io", "coordination.k8s.io", "discovery.k8s.io", "events.k8s.io",

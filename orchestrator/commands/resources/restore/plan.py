@@ -9,7 +9,7 @@ from orchestrator.commands.resources.restore.steps import ApplyObjects, DiscardC
 from orchestrator.engine.plan import History, Plan, PlanBuilder
 
 KIND = "resources-restore"
-LAST = "owners"
+FINAL_WAVE = "owners"
 
 
 def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, created: Sequence[str]) -> Plan:
@@ -21,7 +21,7 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     for wave in WAVES:
         if counts.get(wave):
             build.add(wave, ApplyObjects.Params(objects=counts[wave], existing=existing), None)
-    build.add(LAST, FinishRestore.Params(created=tuple(created)), None)
+    build.add(FINAL_WAVE, FinishRestore.Params(created=tuple(created)), None)
     return build.plan(KIND, title)
 
 
@@ -29,6 +29,8 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
     build = PlanBuilder(of_run=run)
     finish = next(plan.steps_of(FinishRestore.Params)).params
-    begun = any(step.node == NAMESPACES and step.id in history for step in plan.steps())
-    build.add(LAST, DiscardCopies.Params(plan=finish.plan, created=finish.created if begun else ()), None)
+    namespaces_started = any(step.node == NAMESPACES and step.id in history for step in plan.steps())
+    build.add(
+        FINAL_WAVE, DiscardCopies.Params(plan=finish.plan, created=finish.created if namespaces_started else ()), None
+    )
     return build.plan("release", f"undo {run}")

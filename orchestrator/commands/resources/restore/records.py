@@ -49,7 +49,8 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     why: str = ""
 
 
-_ENTRY, _RESULT = decoder(Entry), decoder(Result)
+_ENTRY = decoder(Entry)
+_RESULT = decoder(Result)
 
 
 class Records:

@@ -9,31 +9,33 @@ from typing import Any
 _NAME_LABEL = "kubernetes.io/metadata.name"
 
 
-def rename(manifest: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
+def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[str, Any]:
     """Return the manifest with the new names of namespaces.
 
     In a renamed namespace, the volumes of PVCs and the IPs and node ports of Services are removed: the original
     may still have them.
     """
-    if not names:
+    if not new_names:
         return dict(manifest)
-    metadata, spec = dict(manifest["metadata"]), manifest.get("spec") or {}
-    made = {**manifest, "metadata": metadata}
-    kind, old = manifest["kind"], metadata.get("namespace", "")
-    if kind == "Namespace" and manifest["apiVersion"] == "v1" and metadata["name"] in names:
-        metadata["name"] = names[metadata["name"]]
+    metadata = dict(manifest["metadata"])
+    spec = manifest.get("spec") or {}
+    renamed = {**manifest, "metadata": metadata}
+    kind = manifest["kind"]
+    namespace = metadata.get("namespace", "")
+    if kind == "Namespace" and manifest["apiVersion"] == "v1" and metadata["name"] in new_names:
+        metadata["name"] = new_names[metadata["name"]]
         metadata["labels"] = {key: value for key, value in (metadata.get("labels") or {}).items() if key != _NAME_LABEL}
-    if old in names:
-        metadata["namespace"] = names[old]
+    if namespace in new_names:
+        metadata["namespace"] = new_names[namespace]
         if kind == "PersistentVolumeClaim":
-            made["spec"] = {key: value for key, value in spec.items() if key != "volumeName"}
+            renamed["spec"] = {key: value for key, value in spec.items() if key != "volumeName"}
         if kind == "Service" and manifest["apiVersion"] == "v1":
-            made = without_address(without_node_ports(made))
+            renamed = without_address(without_node_ports(renamed))
     if kind in ("RoleBinding", "ClusterRoleBinding"):
-        made["subjects"] = [_within(subject, names) for subject in manifest.get("subjects") or ()]
+        renamed["subjects"] = [_rename_reference(subject, new_names) for subject in manifest.get("subjects") or ()]
     if kind == "PersistentVolume" and (claim := spec.get("claimRef")):
-        made["spec"] = {**spec, "claimRef": _within(claim, names)}
-    return made
+        renamed["spec"] = {**spec, "claimRef": _rename_reference(claim, new_names)}
+    return renamed
 
 
 def without_address(service: Mapping[str, Any]) -> dict[str, Any]:
@@ -60,7 +62,7 @@ def without_node_ports(service: Mapping[str, Any]) -> dict[str, Any]:
     return {**service, "spec": spec}
 
 
-def _within(reference: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
+def _rename_reference(reference: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[str, Any]:
     """Return a reference to an object with the new name of its namespace."""
     namespace = reference.get("namespace", "")
-    return {**reference, "namespace": names[namespace]} if namespace in names else dict(reference)
+    return {**reference, "namespace": new_names[namespace]} if namespace in new_names else dict(reference)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import ResourceType
+from orchestrator.spelling import did_you_mean
 
 _SYSTEM = "kube-system"
 #: API group and resource -> its description in the note about skipping it.
@@ -29,33 +29,38 @@ class RestoreSelection:
     everything: bool = False  # also what must otherwise be selected explicitly
 
 
-def is_named(known: ResourceType, names: tuple[str, ...]) -> bool:
+def is_named(resource: ResourceType, names: tuple[str, ...]) -> bool:
     """Whether one of the names means this kind, or its API group."""
-    return any(map(known.is_selected_by, names))
+    return any(map(resource.is_selected_by, names))
 
 
-def is_selected(selection: RestoreSelection, known: ResourceType, namespace: str) -> bool:
+def is_selected(selection: RestoreSelection, resource: ResourceType, namespace: str) -> bool:
     """Whether the options select an object.
 
     `namespace` is that of the object, the name of a Namespace, or "" for other cluster-wide objects.
     """
-    if is_named(known, selection.excluded):
+    if is_named(resource, selection.excluded):
         return False
-    named = is_named(known, selection.kinds)
-    if namespace:
-        return (namespace in selection.namespaces or not selection.namespaces) and (named or not selection.kinds)
-    return named or not (selection.kinds or selection.namespaces)
+    is_kind_named = is_named(resource, selection.kinds)
+    if selection.kinds and not is_kind_named:
+        return False
+    if not selection.namespaces:
+        return True
+    # With --namespace, cluster-scoped objects are only restored if --kind selects them.
+    return namespace in selection.namespaces if namespace else is_kind_named
 
 
-def has_to_be_named(selection: RestoreSelection, known: ResourceType, namespace: str) -> str:
-    """Return what a selected object is part of, if that is only restored by name; otherwise ""."""
+def opt_in_category(selection: RestoreSelection, resource: ResourceType, namespace: str) -> str:
+    """Return the object's category, such as `kube-system`, if it needs an explicit selection and has none; else ""."""
     if selection.everything:
         return ""
     if namespace == _SYSTEM:
         return "" if _SYSTEM in selection.namespaces else _SYSTEM
-    group = "webhooks and admission policies" if known.group == _ADMISSION else ""
-    sensitive = group or _SENSITIVE.get((known.group, known.name), "")
-    return "" if is_named(known, selection.kinds) else sensitive
+    if is_named(resource, selection.kinds):
+        return ""
+    if resource.group == _ADMISSION:
+        return "webhooks and admission policies"
+    return _SENSITIVE.get((resource.group, resource.name), "")
 
 
 def check_names(
@@ -65,28 +70,35 @@ def check_names(
     kinds: Collection[ResourceType],
     served: Collection[ResourceType],
 ) -> None:
-    """Check that the names in the options mean something.
+    """Raise BadUsage if the options refer to a namespace or kind that the export does not contain.
 
     `renamed` has the old names of namespaces that get another one. `namespaces` and `kinds` are those of the export.
     What only the cluster serves can be excluded, too.
     """
-    names = {known.full_name for known in kinds}
-    unknown = [
-        *(("--namespace", name, namespaces) for name in selection.namespaces if name not in namespaces),
-        *(("--rename", name, namespaces) for name in renamed if name not in namespaces),
-        *(("--kind", name, names) for name in selection.kinds if not _has(kinds, name)),
-        *(("--exclude", name, names) for name in selection.excluded if not _has((*kinds, *served), name)),
-    ]
-    for flag, name, known in unknown[:1]:
-        close = difflib.get_close_matches(name, known, 1)
-        raise BadUsage(
-            f"{flag}={name}: not found in the export",
-            remedy=f"did you mean {close[0]}?" if close else f"the export contains {', '.join(sorted(known)[:10])}",
-        )
-    for name in renamed if selection.namespaces else ():
-        if name not in selection.namespaces:
+    kind_names = {resource.full_name for resource in kinds}
+    _require_known("--namespace", selection.namespaces, namespaces)
+    _require_known("--rename", renamed, namespaces)
+    for name in selection.kinds:
+        if not _matches_any(kinds, name):
+            raise _not_found("--kind", name, kind_names)
+    for name in selection.excluded:
+        if not _matches_any((*kinds, *served), name):
+            raise _not_found("--exclude", name, kind_names)
+    for name in renamed:
+        if selection.namespaces and name not in selection.namespaces:
             raise BadUsage(f"--rename={name}: this namespace is not selected", remedy=f"add --namespace {name}")
 
 
-def _has(kinds: Iterable[ResourceType], name: str) -> bool:
-    return any(known.is_selected_by(name) for known in kinds)
+def _require_known(flag: str, names: Iterable[str], choices: Collection[str]) -> None:
+    for name in names:
+        if name not in choices:
+            raise _not_found(flag, name, choices)
+
+
+def _not_found(flag: str, name: str, choices: Collection[str]) -> BadUsage:
+    contents = f"the export contains {', '.join(sorted(choices)[:10])}"
+    return BadUsage(f"{flag}={name}: not found in the export", remedy=did_you_mean(name, choices, otherwise=contents))
+
+
+def _matches_any(kinds: Iterable[ResourceType], name: str) -> bool:
+    return any(resource.is_selected_by(name) for resource in kinds)

@@ -34,8 +34,9 @@ _PAUSE_S = 1.0
 #: The API server's controllers bind a claim to a volume that is there within seconds.
 _BIND_S = 30.0
 #: The part of the API server's error that repeats the object's name.
-_ABOUT = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "[^"]*" is invalid: ')
-_VALUE = re.compile(r", got .*", re.DOTALL)
+_OBJECT_PREFIX = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "[^"]*" is invalid: ')
+#: The part of a type error that quotes the value.
+_QUOTED_VALUE = re.compile(r", got .*", re.DOTALL)
 
 
 class ApplyObjects(Converge):
@@ -64,16 +65,19 @@ class ApplyObjects(Converge):
         return self.Facts(done=done, copies=records.has_copies())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        left = step.params.objects - facts.done
-        if left <= 0:
+        remaining = step.params.objects - facts.done
+        if remaining <= 0:
             return Done(f"{count(step.params.objects, 'object')} applied")
         if not facts.copies:
             return Blocked("the local copies of the objects no longer exist", "start a new restore")
-        return Needed(f"{left} of {count(step.params.objects, 'object')}" if facts.done else count(left, "object"))
+        return Needed(
+            f"{remaining} of {count(step.params.objects, 'object')}" if facts.done else count(remaining, "object")
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Apply what has no result yet. Rejected objects are retried when the others are done."""
-        records, api = Records(writer, step.params.plan), writer.objects()
+        records = Records(writer, step.params.plan)
+        api = writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
         applied = len(finished)
         throttle = Throttle()
@@ -99,12 +103,13 @@ class ApplyObjects(Converge):
         refused = list(attempt(entry for entry in records.entries(step.node) if entry.title not in finished))
         deadline = run.clock.now() + RETRY_S
         while refused and run.clock.now() < deadline:
-            (entry, error), before = refused[0], len(refused)
+            entry, error = refused[0]
+            refused_count = len(refused)
             why = f"{entry.title} was rejected: {describe_refusal(error)}"
-            run.emit("gate.waiting", why=f"{count(before, 'object')} left; {why}")
+            run.emit("gate.waiting", why=f"{count(refused_count, 'object')} left; {why}")
             run.clock.sleep(_PAUSE_S)
             refused = list(attempt([entry for entry, _ in refused]))
-            if len(refused) < before:
+            if len(refused) < refused_count:
                 deadline = run.clock.now() + RETRY_S
         for entry, error in refused:
             records.report(Result(step.node, entry.title, "failed", describe_refusal(error)))
@@ -113,7 +118,8 @@ class ApplyObjects(Converge):
 def describe_refusal(err: ApiError) -> str:
     """Return the API server's message, without a value of the wrong type, which may belong to a Secret."""
     # Source: `sigs.k8s.io/structured-merge-diff`, typed/validate.go: `expected string, got ...`.
-    return _VALUE.sub("", _ABOUT.sub("", str(err).partition(": ")[2], count=1))
+    _, _, message = str(err).partition(": ")
+    return _QUOTED_VALUE.sub("", _OBJECT_PREFIX.sub("", message, count=1))
 
 
 def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
@@ -123,24 +129,33 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
     """
     if entry.uid and existing == "recreate":
         api.remove(entry.path, entry.uid)
-        if (still := api.found(entry.path)) and still["metadata"]["uid"] == entry.uid:
-            raise _not_yet(entry, "it is still being deleted")
+        live = api.found(entry.path)
+        if live and live["metadata"]["uid"] == entry.uid:
+            raise _retry_later(entry, "it is still being deleted")
     if entry.released_by:
         _free_volume(api, entry)
     exists = bool(entry.uid) and existing == "update"
     # A write takes the fields from their managers, which could neither change nor remove them without a conflict.
     managers = entry.managers
     if exists and not managers:
-        managers = ((api.found(entry.path) or {}).get("metadata") or {}).get("managedFields") or ()
+        managers = _read_section(api, entry, "metadata").get("managedFields") or ()
     api.write(entry.path, entry.manifest, manager=MANAGER, exists=exists)
     if managers:
         api.merge(entry.path, {"metadata": {"managedFields": managers}})
     if entry.manifest["kind"] == "CustomResourceDefinition":
         # Source: CustomResourceDefinitionStatus: the API server serves the kind once it is `Established`.
-        conditions = ((api.found(entry.path) or {}).get("status") or {}).get("conditions") or ()
+        conditions = _read_section(api, entry, "status").get("conditions") or ()
         if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
-            raise _not_yet(entry, "it is not established")
-    return {"update": "updated", "recreate": "recreated"}[existing] if entry.uid else "created"
+            raise _retry_later(entry, "it is not established")
+    if not entry.uid:
+        return "created"
+    return {"update": "updated", "recreate": "recreated"}[existing]
+
+
+def _read_section(api: ApiObjects, entry: Entry, name: str) -> dict[str, Any]:
+    """Read a top-level field of the object in the cluster; empty if either does not exist."""
+    live = api.found(entry.path) or {}
+    return live.get(name) or {}
 
 
 def _free_volume(api: ApiObjects, entry: Entry) -> None:
@@ -152,7 +167,7 @@ def _free_volume(api: ApiObjects, entry: Entry) -> None:
         api.merge(entry.volume, {"metadata": version, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}})
 
 
-def _not_yet(entry: Entry, why: str) -> ApiConflict:
+def _retry_later(entry: Entry, why: str) -> ApiConflict:
     return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)
 
 
@@ -187,14 +202,15 @@ class FinishRestore(_CopiesStep):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _CopiesStep.Facts, run: StepContext) -> None:
         """Skip owners that are missing: a dangling reference would get the object garbage-collected."""
-        records, api = Records(writer, step.params.plan), writer.objects()
+        records = Records(writer, step.params.plan)
+        api = writer.objects()
         results = records.results()
-        made = {result.title for result in results if result.outcome in ("created", "recreated")}
+        new_objects = {result.title for result in results if result.outcome in ("created", "recreated")}
         finished = {result.title for result in results if result.wave == step.node}
         claims = []
         for wave in dict.fromkeys(result.wave for result in results):
             for entry in records.entries(wave):
-                if entry.title not in made - finished:
+                if entry.title not in new_objects or entry.title in finished:
                     continue
                 run.waiting()
                 if entry.owners:
@@ -202,19 +218,18 @@ class FinishRestore(_CopiesStep):
                     records.report(Result(step.node, entry.title, "failed" if why else "owned", why))
                 if entry.volume or entry.pending:
                     claims.append(entry)
-        for entry in _unbound(api, claims, run):
+        for entry in _wait_for_binding(api, claims, run):
             why = entry.pending or f"it was not bound to its volume {entry.volume.rpartition('/')[2]}"
             records.report(Result(step.node, entry.title, "failed", f"the PVC is Pending: {why}"))
         records.delete_copies()
 
 
-def _unbound(api: ApiObjects, claims: list[Entry], run: StepContext) -> list[Entry]:
-    """Return the claims that do not get a volume."""
+def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) -> list[Entry]:
+    """Wait until the PVCs are bound, and return those that are not."""
     deadline = run.clock.now() + _BIND_S
 
     def is_bound(entry: Entry) -> bool:
-        claim = api.found(entry.path) or {}
-        return bool((claim.get("status") or {}).get("phase") == "Bound")
+        return _read_section(api, entry, "status").get("phase") == "Bound"
 
     while claims := [entry for entry in claims if not is_bound(entry)]:
         if run.clock.now() >= deadline or all(entry.pending for entry in claims):

@@ -35,6 +35,7 @@ class Throttle:
                 return Outcome(entry, None, err)
 
         def attempt_in_parallel(entry: Entry) -> Outcome[Entry, T] | None:
+            """Return None if the object has to be sent on its own."""
             if self._overloaded:
                 return None
             outcome = attempt(entry)

@@ -2,7 +2,13 @@
 
 import pytest
 
-from orchestrator.commands.resources.restore.needs import ClaimOutcome, Storage, needed_classes, place, why_unbound
+from orchestrator.commands.resources.restore.needs import (
+    ClaimOutcome,
+    Storage,
+    choose_volume,
+    needed_classes,
+    why_unbound,
+)
 
 FAST = {"metadata": {"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}, "provisioner": "csi"}
 BY_HAND = {"metadata": {}, "provisioner": "kubernetes.io/no-provisioner"}
@@ -21,19 +27,19 @@ def volume(claim_ref=None, policy="Retain", **metadata):
 
 def placed(stored, **spec):
     volumes = {"disk": stored} if stored else {}
-    return place(claim(storageClassName="fast", **spec), Storage(volumes, {"fast": FAST}))
+    return choose_volume(claim(storageClassName="fast", **spec), Storage(volumes, {"fast": FAST}))
 
 
 @pytest.mark.parametrize(
     ("stored", "outcome"),
     [
-        (volume(), ClaimOutcome(keeps="disk")),
-        (volume(OWN), ClaimOutcome(keeps="disk", released_by="old")),
-        (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(keeps="disk", released_by=None)),
-        (None, ClaimOutcome(lost="volume disk no longer exists")),
-        (volume(OWN, "Delete"), ClaimOutcome(lost="volume disk is being deleted")),
-        (volume(OWN, deletionTimestamp="now"), ClaimOutcome(lost="volume disk is being deleted")),
-        (volume({**OWN, "name": "other"}), ClaimOutcome(lost="volume disk is bound to PVC shop/other")),
+        (volume(), ClaimOutcome(volume="disk")),
+        (volume(OWN), ClaimOutcome(volume="disk", released_by="old")),
+        (volume({**OWN, "uid": None}, "Delete"), ClaimOutcome(volume="disk", released_by=None)),
+        (None, ClaimOutcome(why_lost="volume disk no longer exists")),
+        (volume(OWN, "Delete"), ClaimOutcome(why_lost="volume disk is being deleted")),
+        (volume(OWN, deletionTimestamp="now"), ClaimOutcome(why_lost="volume disk is being deleted")),
+        (volume({**OWN, "name": "other"}), ClaimOutcome(why_lost="volume disk is bound to PVC shop/other")),
     ],
 )
 def test_a_pvc_gets_its_volume_back_if_that_is_still_there(stored, outcome):
@@ -45,8 +51,8 @@ def test_a_pvc_without_a_volume_gets_a_new_one():
 
 
 def test_missing_permission_to_read_volumes_is_reported():
-    assert "permission" in place(claim(volumeName="disk"), None).lost
-    assert place(claim(), None) == ClaimOutcome()
+    assert "permission" in choose_volume(claim(volumeName="disk"), None).why_lost
+    assert choose_volume(claim(), None) == ClaimOutcome()
 
 
 @pytest.mark.parametrize(
@@ -73,7 +79,7 @@ def test_missing_permission_to_read_volumes_is_reported():
     ],
 )
 def test_pending_pvc_is_predicted(spec, volumes, classes, why):
-    assert place(claim(**spec), Storage(volumes, classes)).pending == why
+    assert choose_volume(claim(**spec), Storage(volumes, classes)).why_pending == why
 
 
 @pytest.mark.parametrize(

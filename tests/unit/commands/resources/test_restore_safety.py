@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.commands.resources.restore import safety
-from orchestrator.commands.resources.restore.safety import why_kept, why_left_out
+from orchestrator.commands.resources.restore.safety import why_left_out, why_not_recreated
 from orchestrator.kube.discovery import ResourceType
 
 VOLUME = ("persistentvolumes", "", "PersistentVolume")
@@ -61,4 +61,4 @@ def test_harmful_objects_are_skipped_unless_handwritten(kind, spec, facts, harm)
     ],
 )
 def test_object_with_dependents_is_not_deleted(kind, stored, why):
-    assert why_kept(known(*kind), stored, lambda: {"owner": "PersistentVolumeClaim data"}) == why
+    assert why_not_recreated(known(*kind), stored, lambda: {"owner": "PersistentVolumeClaim data"}) == why

@@ -5,8 +5,8 @@ import pytest
 from orchestrator.commands.resources.restore.selection import (
     RestoreSelection,
     check_names,
-    has_to_be_named,
     is_selected,
+    opt_in_category,
 )
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import ResourceType
@@ -55,7 +55,7 @@ def test_options_select_objects(selection, kind, namespace, selected):
     ],
 )
 def test_sensitive_kinds_must_be_selected_explicitly(selection, kind, namespace, what):
-    assert has_to_be_named(selection, kind, namespace) == what
+    assert opt_in_category(selection, kind, namespace) == what
 
 
 @pytest.mark.parametrize(
