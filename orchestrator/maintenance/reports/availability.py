@@ -1,12 +1,12 @@
 """Derive from a run's events which workloads dropped below their replica count or their PDB. Pure.
 
-`runs.recorder` emits them, and `events.jsonl` in the directory of the run has them.
+`AvailabilityRecorder` emits the events, which are stored in `events.jsonl` in the run's directory.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
@@ -18,14 +18,14 @@ def availability(events: Iterable[Mapping[str, Any]]) -> tuple[RunShortage, ...]
 
     Gaps in the watch do not count: while the API server was down, and while the run was stopped.
     """
-    rows = [subject.row(*key) for key, subject in _followed(events).subjects.items()]
+    rows = [subject.row(*key) for key, subject in _replay(events).subjects.items()]
     return tuple(sorted(rows, key=lambda row: (row.before, row.lowest > 0, -row.below_s, row.name, row.kind)))
 
 
 def unwatched_s(events: Iterable[Mapping[str, Any]]) -> float | None:
     """Return for how many seconds of a run not everything was watched; None if nothing ever was."""
-    seen = _followed(events)
-    return round(seen.unwatched_s, 3) if seen.ever else None
+    timeline = _replay(events)
+    return round(timeline.unwatched_s, 3) if timeline.was_watched else None
 
 
 @dataclass(slots=True)
@@ -44,71 +44,82 @@ class _Subject:
     budget: str = ""
     below: bool = False  # it still is, as far as is known
     #: How many were ready when the run began, if these were too few; None once all were ready.
-    at_first: int | None = None
-    #: The shortage from before the run (True), and the one that began during the run (False).
-    periods: dict[bool, _Period] = field(default_factory=dict)
-    now: _Period | None = None  # the current period; None during a gap in the watch
+    ready_at_start: int | None = None
+    existing: _Period | None = None  # the shortage that it already had when the run began
+    new: _Period | None = None  # the shortage that began or got worse during the run
+    current: _Period | None = (
+        None  # which of the two is being timed; None after recovery, and during a gap in the watch
+    )
     since: float = 0.0
 
-    def see(self, numbers: Mapping[str, Any], at: float) -> None:
+    def record_shortage(self, numbers: Mapping[str, Any], at: float) -> None:
         self.pause(at)
-        ready, wanted = numbers["ready"], numbers["wanted"]
-        before = self.at_first is not None and ready >= self.at_first
-        self.now = self.periods.setdefault(before, _Period(ready, wanted))
-        if ready < self.now.lowest:
-            self.now.lowest, self.now.wanted = ready, wanted
-        self.below, self.since, self.budget = True, at, numbers["budget"] or self.budget
+        ready = numbers["ready"]
+        wanted = numbers["wanted"]
+        if self.ready_at_start is not None and ready >= self.ready_at_start:
+            self.existing = self.existing or _Period(ready, wanted)
+            self.current = self.existing
+        else:
+            self.new = self.new or _Period(ready, wanted)
+            self.current = self.new
+        if ready < self.current.lowest:
+            self.current.lowest = ready
+            self.current.wanted = wanted
+        self.below = True
+        self.since = at
+        self.budget = numbers["budget"] or self.budget
 
     def pause(self, at: float) -> None:
-        if self.now:
-            self.now.below_s += max(0.0, at - self.since)
-        self.now = None
+        if self.current:
+            self.current.below_s += max(0.0, at - self.since)
+        self.current = None
 
     def recover(self, at: float) -> None:
         self.pause(at)
-        self.below, self.at_first = False, None
+        self.below = False
+        self.ready_at_start = None
 
     def row(self, kind: str, name: str) -> RunShortage:
-        before = False not in self.periods
-        period = self.periods[before]
+        period = self.new or self.existing or _Period(lowest=0, wanted=0)
         return RunShortage(
             kind=kind,
             name=name,
             lowest=period.lowest,
             wanted=period.wanted,
             below_s=round(period.below_s, 3),
-            before=before,
+            before=self.new is None,
             budget=self.budget,
         )
 
 
-class _Followed:
+class _Timeline:
     """The state after the events so far."""
 
     def __init__(self) -> None:
         self.subjects: dict[tuple[str, str], _Subject] = {}
-        self.ever = False  # something was watched
+        self.was_watched = False  # something was watched
         self.unwatched_s = 0.0
         self.at = 0.0  # the time of the last event
-        self._unseen: set[str] = set()
-        self._unwatched: set[str] = set()
+        self._unseen: set[str] = set()  # kinds that this process has not listed yet
+        self._unwatched: set[str] = set()  # kinds whose watch is down
 
-    def follow(self, event: Mapping[str, Any]) -> None:
+    def apply(self, event: Mapping[str, Any]) -> None:
         at = datetime.fromisoformat(event["at"]).timestamp()
         if event["event"] == "availability.started":  # the previous process was killed, or exited
             self.pause(self.at)
-            self._unseen, self._unwatched = set(event["kinds"]), set(event["kinds"])
+            self._unseen = set(event["kinds"])
+            self._unwatched = set(event["kinds"])
         elif self._unwatched:
             self.unwatched_s += max(0.0, at - self.at)
         self.at = at
         match event["event"]:
             case "availability.watched":
-                self._watched(event["kind"], event["below"], at)
+                self._apply_list(event["kind"], event["below"], at)
             case "availability.unwatched":
                 self.pause(at - event["silent_s"], event["kind"])
                 self._unwatched.add(event["kind"])
             case "availability.below":
-                self._subject(event["kind"], event["name"]).see(event, at)
+                self._subject(event["kind"], event["name"]).record_shortage(event, at)
             case "availability.back":
                 if subject := self.subjects.get((event["kind"], event["name"])):
                     subject.recover(at)
@@ -120,22 +131,22 @@ class _Followed:
 
     def pause(self, at: float, kind: str = "") -> None:
         """Stop the timers of one kind, or of all kinds."""
-        for (each, _), subject in self.subjects.items():
-            if kind in ("", each):
+        for (subject_kind, _), subject in self.subjects.items():
+            if kind in ("", subject_kind):
                 subject.pause(at)
 
-    def _watched(self, kind: str, below: Iterable[Mapping[str, Any]], at: float) -> None:
+    def _apply_list(self, kind: str, below: Iterable[Mapping[str, Any]], at: float) -> None:
         """Apply a complete list of shortages. Anything that is not in it has recovered."""
-        self.ever = True
-        listed = {each["name"]: each for each in below}
-        for (each, name), subject in self.subjects.items():
-            if each == kind and name not in listed:
+        self.was_watched = True
+        listed = {numbers["name"]: numbers for numbers in below}
+        for (subject_kind, name), subject in self.subjects.items():
+            if subject_kind == kind and name not in listed:
                 subject.recover(at)
         for name, numbers in listed.items():
             subject = self._subject(kind, name)
             if kind in self._unseen and not subject.below:
-                subject.at_first = numbers["ready"]
-            subject.see(numbers, at)
+                subject.ready_at_start = numbers["ready"]
+            subject.record_shortage(numbers, at)
         self._unseen.discard(kind)
         self._unwatched.discard(kind)
 
@@ -143,40 +154,66 @@ class _Followed:
         return self.subjects.setdefault((kind, name), _Subject())
 
 
-def _with_moving_pods(events: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
-    """Add the pods that still serve although they have left their ReplicaSets: their Deployments do not count them."""
-    moving: dict[str, str] = {}  # pod -> its Deployment
-    replaced: set[str] = set()  # moving pods whose replacements serve, which their Deployments may not report yet
-    low: dict[str, Mapping[str, Any]] = {}  # Deployment -> its own numbers, while these are too low
-    for event in events:
-        changed = ""  # the Deployment whose number of serving pods may have changed
+class _MovingPods:
+    """Corrects the Ready counts of Deployments for the pods that a drain is moving.
+
+    Such a pod is detached from its ReplicaSet until its replacement is Ready. It still serves, but its Deployment no
+    longer counts it.
+    """
+
+    def __init__(self) -> None:
+        self._deployment_of: dict[str, str] = {}  # by moving pod
+        self._replaced: set[str] = set()  # pods whose replacements serve, which their Deployments may not report yet
+        self._shortages: dict[str, Mapping[str, Any]] = {}  # Deployment -> its last `below` event, until it recovers
+
+    def correct(self, event: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        """Yield the events to use instead of this one."""
+        deployment = self._track(event)
+        shortage = self._shortages.get(deployment)
+        if event is not shortage:
+            yield event
+        if shortage:
+            ready = shortage["ready"] + list(self._deployment_of.values()).count(deployment)
+            corrected = {**shortage, "at": event["at"], "ready": ready}
+            if ready >= shortage["wanted"]:
+                corrected["event"] = "availability.back"
+            yield corrected
+
+    def _track(self, event: Mapping[str, Any]) -> str:
+        """Apply an event. Return the Deployment whose number of serving pods may have changed, or ""."""
         match event:
-            case {"event": "availability.moving", "pod": pod, "deployment": changed}:
-                moving[pod] = changed
-            case {"event": "availability.moved", "pod": pod, "replaced": True} if moving.get(pod) in low:
-                replaced.add(pod)
-            case {"event": "availability.moved", "pod": pod} if pod not in replaced:
-                changed = moving.pop(pod, "")
-            case {"event": "availability.below", "kind": "Deployment", "name": changed}:
-                if event["ready"] > low.get(changed, event)["ready"]:  # it reports a replacement
-                    moving.pop(next((pod for pod in replaced if moving.get(pod) == changed), ""), None)
-                low[changed] = event
-            case {"event": "availability.back", "kind": "Deployment", "name": name}:
-                low.pop(name, None)
-                moving = {pod: of for pod, of in moving.items() if of != name or pod not in replaced}
+            case {"event": "availability.moving", "pod": pod, "deployment": str(deployment)}:
+                self._deployment_of[pod] = deployment
+                return deployment
+            case {"event": "availability.moved", "pod": pod}:
+                if event.get("replaced") and self._deployment_of.get(pod) in self._shortages:
+                    self._replaced.add(pod)
+                elif pod not in self._replaced:
+                    return self._deployment_of.pop(pod, "")
+            case {"event": "availability.below", "kind": "Deployment", "name": str(deployment)}:
+                previous = self._shortages.get(deployment)
+                replaced = self._replaced_pods(deployment)
+                if replaced and previous and event["ready"] > previous["ready"]:  # it now counts one replacement
+                    del self._deployment_of[replaced[0]]
+                self._shortages[deployment] = event
+                return deployment
+            case {"event": "availability.back", "kind": "Deployment", "name": str(deployment)}:
+                self._shortages.pop(deployment, None)
+                for pod in self._replaced_pods(deployment):
+                    del self._deployment_of[pod]
             case _:
                 pass
-        if event is not low.get(changed):
-            yield event
-        if changed in low:
-            ready = low[changed]["ready"] + sum(name == changed for name in moving.values())
-            back = {"event": "availability.back"} if ready >= low[changed]["wanted"] else {}
-            yield {**low[changed], "at": event["at"], "ready": ready, **back}
+        return ""
+
+    def _replaced_pods(self, deployment: str) -> list[str]:
+        return [pod for pod in self._replaced if self._deployment_of.get(pod) == deployment]
 
 
-def _followed(events: Iterable[Mapping[str, Any]]) -> _Followed:
-    seen = _Followed()
-    for event in _with_moving_pods(events):
-        seen.follow(event)
-    seen.pause(seen.at)
-    return seen
+def _replay(events: Iterable[Mapping[str, Any]]) -> _Timeline:
+    timeline = _Timeline()
+    moving_pods = _MovingPods()
+    for event in events:
+        for corrected in moving_pods.correct(event):
+            timeline.apply(corrected)
+    timeline.pause(timeline.at)
+    return timeline

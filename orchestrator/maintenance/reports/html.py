@@ -47,11 +47,11 @@ def _run(run: RunDetails, level: int) -> Iterator[str]:
     yield from _shortages(run)
     for node in run.nodes:
         yield from _node(run, node)
-    for host in dict.fromkeys(ran.host for ran in run.commands):
+    for host in dict.fromkeys(command.host for command in run.commands):
         if host not in {node.name for node in run.nodes}:
             yield from _commands(run, host, f"{host}: ")
-    for below in run.runs:
-        yield from _run(below, level=min(level + 1, 6))
+    for child in run.runs:
+        yield from _run(child, level=min(level + 1, 6))
     yield "</section>"
 
 
@@ -63,21 +63,21 @@ def _failure(run: RunDetails) -> Iterator[str]:
     if run.error:
         yield f"<pre>{escape(run.error)}</pre>"
     yield from (f"<p><strong>{label}:</strong> {escape(line)}</p>" for label, line in remedies)
-    yield from (_command(run, ran, shown=True) for ran in words.failed_commands(run))
+    yield from (_command(run, command, expanded=True) for command in words.failed_commands(run))
     yield "</div>"
 
 
 def _timeline(run: RunDetails) -> Iterator[str]:
     """Yield a row for each node, with a bar for each step. The tables below repeat this for screen readers."""
     steps = [step for node in run.nodes for step in node.steps if step.start_s is not None]
-    whole_s = run.took_s or max((_end(step) for step in steps), default=0.0)
-    if not steps or not whole_s:
+    total_s = run.took_s or max((_end(step) for step in steps), default=0.0)
+    if not steps or not total_s:
         return
     yield '<div class="timeline" aria-hidden="true">'
     for node in run.nodes:
-        bars = "".join(_bar(step, whole_s) for step in node.steps if step.start_s is not None)
+        bars = "".join(_bar(step, total_s) for step in node.steps if step.start_s is not None)
         yield f'<div class="row"><span class="name">{escape(node.name)}</span><span class="track">{bars}</span></div>'
-    ends = f"<span>{words.moment(run, 0)}</span><span>{words.moment(run, whole_s)} UTC</span>"
+    ends = f"<span>{words.moment(run, 0)}</span><span>{words.moment(run, total_s)} UTC</span>"
     yield f'<div class="row"><span class="name"></span><span class="axis">{ends}</span></div>\n</div>'
 
 
@@ -85,10 +85,10 @@ def _end(step: RunStep) -> float:
     return (step.start_s or 0.0) + (step.took_s or 0.0)
 
 
-def _bar(step: RunStep, whole_s: float) -> str:
+def _bar(step: RunStep, total_s: float) -> str:
     """Return the bar of a step. A step without an end reaches to the end of the line."""
-    start = min(100 - _MIN_PERCENT, 100 * (step.start_s or 0.0) / whole_s)
-    end = 100.0 if step.took_s is None else min(100.0, 100 * _end(step) / whole_s)
+    start = min(100 - _MIN_PERCENT, 100 * (step.start_s or 0.0) / total_s)
+    end = 100.0 if step.took_s is None else min(100.0, 100 * _end(step) / total_s)
     width = max(_MIN_PERCENT, end - start)
     took = "" if step.took_s is None else f", {words.span(step.took_s)}"
     title = escape(f"{words.step_name(step)}: {step.state}{took}")
@@ -99,32 +99,27 @@ def _shortages(run: RunDetails) -> Iterator[str]:
     """Yield a table of the workloads that had too few Ready pods."""
     if not run.availability:
         return
-    opened = " open" if len(run.availability) <= words.SHORTAGES else ""
-    yield f"<details{opened}>\n<summary>too few Ready pods: {len(run.availability)}</summary>"
+    open_attribute = " open" if len(run.availability) <= words.SHORTAGES else ""
+    yield f"<details{open_attribute}>\n<summary>too few Ready pods: {len(run.availability)}</summary>"
     yield "<table>\n<thead><tr><th>lowest</th><th>below for</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"
     for row in run.availability:
         *cells, name, notes = map(escape, words.shortage(row))
         small = f"<small>{notes}</small>" if notes else ""
-        yield f"<tr>{''.join(f'<td>{cell}</td>' for cell in cells)}<td>{name}{small}</td></tr>"
+        leading_cells = "".join(f"<td>{cell}</td>" for cell in cells)
+        yield f"<tr>{leading_cells}<td>{name}{small}</td></tr>"
     yield "</tbody>\n</table>\n</details>"
 
 
 def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
-    known = words.versions(node)
-    versions = f" <small>{escape(known)}</small>" if known else ""
-    opened = (
-        " open" if len(run.nodes) <= OPEN_NODES or any(step.state in _EXPANDED_STATES for step in node.steps) else ""
-    )
-    yield f"<details{opened}>\n<summary>{escape(node.name)}{versions}</summary>"
+    version_changes = words.versions(node)
+    versions = f" <small>{escape(version_changes)}</small>" if version_changes else ""
+    needs_attention = any(step.state in _EXPANDED_STATES for step in node.steps)
+    open_attribute = " open" if needs_attention or len(run.nodes) <= OPEN_NODES else ""
+    yield f"<details{open_attribute}>\n<summary>{escape(node.name)}{versions}</summary>"
     yield "<table>\n<thead><tr><th>started</th><th>took</th><th>state</th><th>step</th></tr></thead>\n<tbody>"
     for step in node.steps:
         started, took = words.step_times(run, step)
-        notes = [
-            *filter(None, [step.result]),
-            *map(words.wait, step.waits),
-            *([step.error] if step.error not in run.error else []),
-        ]
-        text = "".join(f"<small>{escape(note)}</small>" for note in notes)
+        text = "".join(f"<small>{escape(note)}</small>" for note in words.step_notes(run, step))
         state = f'<td><span class="state {step.state}">{step.state}</span></td>'
         yield f"<tr><td>{started}</td><td>{took}</td>{state}<td>{escape(words.step_name(step))}{text}</td></tr>"
     yield "</tbody>\n</table>"
@@ -138,18 +133,18 @@ def _node(run: RunDetails, node: RunNode) -> Iterator[str]:
 
 def _commands(run: RunDetails, host: str, label: str = "") -> Iterator[str]:
     """Yield the commands on a host, collapsed."""
-    commands = [ran for ran in run.commands if ran.host == host]
+    commands = [command for command in run.commands if command.host == host]
     if commands:
         yield f"<details>\n<summary>{escape(label)}{count(len(commands), 'command')}</summary>"
-        yield from (_command(run, ran) for ran in commands)
+        yield from (_command(run, command) for command in commands)
         yield "</details>"
 
 
-def _command(run: RunDetails, ran: RunCommand, *, shown: bool = False) -> str:
-    when = f"{words.moment(run, ran.start_s)}, {words.command_outcome(ran)}"
-    output = f'<pre tabindex="0">{escape(ran.output)}</pre>' if ran.output else "<p>no output was saved</p>"
-    opened = " open" if shown else ""
+def _command(run: RunDetails, command: RunCommand, *, expanded: bool = False) -> str:
+    when = f"{words.moment(run, command.start_s)}, {words.command_outcome(command)}"
+    output = f'<pre tabindex="0">{escape(command.output)}</pre>' if command.output else "<p>no output was saved</p>"
+    open_attribute = " open" if expanded else ""
     return (
-        f'<details class="command"{opened}><summary><code>{escape(words.command(ran))}</code> '
+        f'<details class="command"{open_attribute}><summary><code>{escape(words.command(command))}</code> '
         f"<small>{when}</small></summary>{output}</details>"
     )

@@ -13,7 +13,7 @@ from orchestrator.maintenance.reports import words
 from orchestrator.maintenance.reports.schema import RunDetails, RunStep
 
 #: State of a step that was not carried out -> why.
-_LEFT_OUT = {
+_SKIP_REASONS = {
     "skipped": "nothing to do",
     "pending": "not started",
     "running": "still running",
@@ -24,7 +24,7 @@ _LEFT_OUT = {
 def render(run: RunDetails) -> str:
     """Return the report as XML. The steps of a playbook's commands follow the steps of the playbook."""
     cases = list(_cases(run))
-    _number(cases)
+    _number_duplicates(cases)
     suite = ET.Element(
         "testsuite",
         name=run.title,
@@ -40,14 +40,14 @@ def render(run: RunDetails) -> str:
     for label, value in words.facts(run):
         ET.SubElement(properties, "property", name=label, value=run.state if label == "state" else value)
     suite.extend(cases)
-    if short := "\n".join(_shortages(run)):
-        ET.SubElement(suite, "system-out").text = short
+    if shortages := "\n".join(_shortages(run)):
+        ET.SubElement(suite, "system-out").text = shortages
     ET.indent(suite)
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{ET.tostring(suite, encoding="unicode")}\n'
 
 
-def _number(cases: list[ET.Element]) -> None:
-    """Number the cases of one class and name. GitLab counts them once: gitlab-org/gitlab#237920."""
+def _number_duplicates(cases: list[ET.Element]) -> None:
+    """Number cases with the same class and name. GitLab counts them once: gitlab-org/gitlab#237920."""
     seen: Counter[tuple[str, str]] = Counter()
     for case in cases:
         key = case.get("classname", ""), case.get("name", "")
@@ -62,8 +62,8 @@ def _shortages(run: RunDetails) -> Iterator[str]:
     yield from (f"{kind} {name}: {lowest} for {took}" for lowest, took, kind, name in rows)
     if more:
         yield more
-    for below in run.runs:
-        yield from _shortages(below)
+    for child in run.runs:
+        yield from _shortages(child)
 
 
 def _cases(run: RunDetails) -> Iterator[ET.Element]:
@@ -71,24 +71,24 @@ def _cases(run: RunDetails) -> Iterator[ET.Element]:
         for step in node.steps:
             yield _case(run, node.name, step)
     if run.error and run.state == "failed" and not any(step.error for node in run.nodes for step in node.steps):
-        yield _failed(ET.Element("testcase", classname=run.id, name=run.title, time="0.000"), run.error, "")
-    for below in run.runs:
-        yield from _cases(below)
+        yield _add_failure(ET.Element("testcase", classname=run.id, name=run.title, time="0.000"), run.error, "")
+    for child in run.runs:
+        yield from _cases(child)
 
 
 def _case(run: RunDetails, node: str, step: RunStep) -> ET.Element:
     case = ET.Element("testcase", classname=node, name=words.step_name(step), time=f"{step.took_s or 0:.3f}")
     if step.state == "failed":
-        output = "\n".join(ran.output for ran in words.failed_commands(run) if ran.host == node)
-        _failed(case, step.error, output)
-    elif step.state in _LEFT_OUT:
-        ET.SubElement(case, "skipped", message=_LEFT_OUT[step.state])
+        output = "\n".join(command.output for command in words.failed_commands(run) if command.host == node)
+        _add_failure(case, step.error, output)
+    elif step.state in _SKIP_REASONS:
+        ET.SubElement(case, "skipped", message=_SKIP_REASONS[step.state])
     if step.waits:
         ET.SubElement(case, "system-out").text = "\n".join(map(words.wait, step.waits))
     return case
 
 
-def _failed(case: ET.Element, error: str, output: str) -> ET.Element:
+def _add_failure(case: ET.Element, error: str, output: str) -> ET.Element:
     """Add a failure to a test case. `output` is that of a failed command."""
     failure = ET.SubElement(case, "failure", message=error.partition("\n")[0])
     failure.text = "\n\n".join(text for text in (error, output) if text)

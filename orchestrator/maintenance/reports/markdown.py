@@ -16,7 +16,7 @@ from orchestrator.maintenance.reports.schema import RunDetails
 #: Characters that can begin something other than text within a line. Colons begin URLs and emojis, but not in times.
 _SPECIAL = re.compile(r"([\\`*_\[\]<>#!|~&$@]|:(?![\s\d])|(?<!\d):(?=\d))")
 
-_ADDRESS = re.compile(r"\w@\w|\w://")
+_USER_OR_URL = re.compile(r"\w@\w|\w://")
 
 
 def render(run: RunDetails) -> str:
@@ -30,14 +30,15 @@ def escaped(text: str) -> str:
     URLs and user names become code spans, because chat tools would show the backslashes of escaped text.
     """
     line = " ".join(text.split())
-    if _ADDRESS.search(line) and not re.search("[`|]", line):
+    if _USER_OR_URL.search(line) and not re.search("[`|]", line):
         return f"`{line}`"
     return _SPECIAL.sub(r"\\\1", line)
 
 
 def block(text: str) -> str:
     """Return text as a code block. Its fence is longer than any in the text."""
-    fence = "`" * max(3, *(len(ticks) + 1 for ticks in re.findall("`+", text) or [""]))
+    longest_run = max(map(len, re.findall("`+", text)), default=0)
+    fence = "`" * max(3, longest_run + 1)
     return f"{fence}text\n{text}\n{fence}"
 
 
@@ -47,30 +48,34 @@ def _lines(run: RunDetails, heading: str) -> Iterator[str]:
         yield from (block(run.error), "")
     for label, line in words.remedies(run):
         yield f"- {label}: {escaped(line)}"
-    for ran in words.failed_commands(run):
-        ended = f"{words.command(ran)}: {words.command_outcome(ran)}"
-        yield from ("", f"{escaped(ran.host)}: {escaped(ended)}", "", block(ran.output))
+    for command in words.failed_commands(run):
+        outcome = f"{words.command(command)}: {words.command_outcome(command)}"
+        yield from ("", f"{escaped(command.host)}: {escaped(outcome)}", "", block(command.output))
     yield from ("", *_table(("", ""), words.facts(run)), "")
     if run.availability:
         rows, more = words.shortages(run.availability)
-        yield from (*_table(("lowest", "below for", "kind", "name"), rows), "", *([escaped(more), ""] if more else []))
+        yield from _table(("lowest", "below for", "kind", "name"), rows)
+        yield ""
+        if more:
+            yield escaped(more)
+            yield ""
     yield from _table(("node", "step", "state", "started", "took", "notes"), _steps(run))
     updates = [(node.name, line) for node in run.nodes for line in words.packages(node)]
     if updates:
         yield from ("", *_table(("node", "package"), updates))
-    for below in run.runs:
-        yield from ("", *_lines(below, f"{heading}#"))
+    for child in run.runs:
+        yield from ("", *_lines(child, f"{heading}#"))
 
 
 def _steps(run: RunDetails) -> Iterator[Sequence[str]]:
     """Yield a row for each step. The first one of a node has the node's versions."""
     for node in run.nodes:
-        known = words.versions(node)
+        version_changes = words.versions(node)
         for step in node.steps:
-            notes = [known, step.result, *map(words.wait, step.waits), "" if step.error in run.error else step.error]
+            notes = [version_changes, *words.step_notes(run, step)]
             cells = (words.step_name(step), step.state, *words.step_times(run, step))
             yield (node.name, *cells, "; ".join(note for note in notes if note))
-            known = ""
+            version_changes = ""
 
 
 def _table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]:

@@ -40,15 +40,16 @@ class AvailabilityRecorder:
         self._watches = contextlib.ExitStack()
         self._lock = threading.Lock()
         self._ended = False
-        self._below: dict[str, dict[str, Replicas]] = {kind: {} for kind in PATHS}  # without a kind during its gaps
+        # Kind -> name -> the counts of what has too few Ready pods. A kind is absent while its watch is down.
+        self._below: dict[str, dict[str, Replicas]] = {kind: {} for kind in PATHS}
         self._budgets: dict[str, Budget] = {}
         self._budgets_known = threading.Event()
 
     def __enter__(self) -> Self:
         self._sink.emit(Event("availability.started", {"kinds": list(PATHS)}))
         for kind, (path, selector) in PATHS.items():
-            wire = BudgetObject if kind == BUDGET else ReplicatedObject
-            changes = self._watches.enter_context(self._api.watch_objects(path, wire, selector))
+            object_type = BudgetObject if kind == BUDGET else ReplicatedObject
+            changes = self._watches.enter_context(self._api.watch_objects(path, object_type, selector))
             threading.Thread(target=self._follow, args=(kind, changes), name=f"watch-{kind}", daemon=True).start()
         return self
 
@@ -65,32 +66,38 @@ class AvailabilityRecorder:
                 if kind == BUDGET:
                     self._remember_budgets(change)
                 self._budgets_known.wait(BUDGETS_S)
-                self._budgets_known.set()
-                self._take(kind, change)
+                self._budgets_known.set()  # after a timeout, do not wait again
+                self._handle_change(kind, change)
         except Exception as err:  # noqa: BLE001  a recorder must never stop a run
             self._budgets_known.set()
-            self._take(kind, Gap(str(err), 0.0))
+            self._handle_change(kind, Gap(str(err), 0.0))
 
     def _remember_budgets(self, change: Change[BudgetObject]) -> None:
         with self._lock:
             if isinstance(change, Listed):
-                self._budgets = {budget.key: budget for budget in (obj.fact() for obj in change.objects)}
+                budgets = [obj.fact() for obj in change.objects]
+                self._budgets = {budget.key: budget for budget in budgets}
             elif isinstance(change, Changed):  # a deleted PDB covers no pod
                 budget = change.object.fact()
                 self._budgets[budget.key] = replace(budget, selector=None) if change.deleted else budget
         self._budgets_known.set()
 
-    def _take(self, kind: str, change: Change[Any]) -> None:
-        """Emit what a change means."""
+    def _handle_change(self, kind: str, change: Change[Any]) -> None:
+        """Emit the availability event for a change from the watch."""
         with self._lock:
             if self._ended:
                 return
             match change:
                 case Listed(objects):
-                    known = self._below[kind] = {now.key: now for now in map(count, objects) if now.below}
+                    self._below[kind] = {replicas.key: replicas for replicas in map(count, objects) if replicas.below}
                     below = [
-                        {"name": now.key, "ready": now.ready, "wanted": now.wanted, "budget": self._budget(kind, now)}
-                        for now in known.values()
+                        {
+                            "name": replicas.key,
+                            "ready": replicas.ready,
+                            "wanted": replicas.wanted,
+                            "budget": self._covering_budgets(kind, replicas),
+                        }
+                        for replicas in self._below[kind].values()
                     ]
                     self._sink.emit(Event("availability.watched", {"kind": kind, "below": below}))
                 case Changed(obj, deleted):
@@ -101,26 +108,32 @@ class AvailabilityRecorder:
                             Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s})
                         )
 
-    def _compare(self, kind: str, now: Replicas, *, deleted: bool) -> None:
-        """Emit an event if the numbers of something that is below have changed."""
-        known = self._below[kind]
-        before = known.pop(now.key, None)
-        if now.below and not deleted:
-            known[now.key] = now
-            if before is None or (before.ready, before.wanted) != (now.ready, now.wanted):
-                budget = self._budget(kind, now)
+    def _compare(self, kind: str, replicas: Replicas, *, deleted: bool) -> None:
+        """Emit an event if a shortage of Ready pods has begun, changed or ended."""
+        shortages = self._below[kind]
+        before = shortages.pop(replicas.key, None)
+        if replicas.below and not deleted:
+            shortages[replicas.key] = replicas
+            if before is None or (before.ready, before.wanted) != (replicas.ready, replicas.wanted):
+                budget = self._covering_budgets(kind, replicas)
                 self._sink.emit(
                     Event(
                         "availability.below",
-                        {"kind": kind, "name": now.key, "ready": now.ready, "wanted": now.wanted, "budget": budget},
+                        {
+                            "kind": kind,
+                            "name": replicas.key,
+                            "ready": replicas.ready,
+                            "wanted": replicas.wanted,
+                            "budget": budget,
+                        },
                     )
                 )
         elif before:
-            self._sink.emit(Event("availability.back", {"kind": kind, "name": now.key}))
+            self._sink.emit(Event("availability.back", {"kind": kind, "name": replicas.key}))
 
-    def _budget(self, kind: str, now: Replicas) -> str:
+    def _covering_budgets(self, kind: str, replicas: Replicas) -> str:
         """Return the name of the PDB that covers a workload; "" without one."""
         if kind == BUDGET:
             return ""
-        mine = [b for b in self._budgets.values() if b.namespace == now.namespace]
-        return ", ".join(b.name for b in mine if b.selector and b.selector.holds(now.labels))
+        in_namespace = [pdb for pdb in self._budgets.values() if pdb.namespace == replicas.namespace]
+        return ", ".join(pdb.name for pdb in in_namespace if pdb.selector and pdb.selector.holds(replicas.labels))

@@ -54,17 +54,19 @@ def load(run: str) -> RunDetails:
     events = event_log.read(directory)
     running = bool(journal.locked(directory))
     contents = journal.read(directory)
-    found = build(contents, journal.records(directory), events, running=running)
-    found.commands = [_with_output(command, directory) for command in found.commands]
+    details = build(contents, journal.records(directory), events, running=running)
+    details.commands = [_with_output(command, directory) for command in details.commands]
     playbook, _ = contents.meta.get(runs.PLAYBOOK) or ("", "")
     if contents.plan.kind == runs.ROLLOUT_KIND:
-        found.runs = [load(each.id) for each in reversed(runs.of_rollout(contents.meta[runs.ROLLOUT][0]))]
+        details.runs = [load(child.id) for child in reversed(runs.of_rollout(contents.meta[runs.ROLLOUT][0]))]
     elif not playbook:  # a playbook's command has no runs below it, and the list reads every journal
-        found.runs = [load(each.id) for each in reversed(runs.listing()) if each.playbook == run]
-    causes = [f"{each.title}: {each.error}" for each in found.runs if each.state == "failed"]
-    if found.error and contents.plan.kind != runs.ROLLOUT_KIND:  # a playbook's error only names the command that failed
-        found.error = "\n".join([*causes, found.error])
-    return convert(printable(msgspec.to_builtins(found)), RunDetails)
+        details.runs = [load(child.id) for child in reversed(runs.listing()) if child.playbook == run]
+    causes = [f"{child.title}: {child.error}" for child in details.runs if child.state == "failed"]
+    if (
+        details.error and contents.plan.kind != runs.ROLLOUT_KIND
+    ):  # a playbook's error only names the command that failed
+        details.error = "\n".join([*causes, details.error])
+    return convert(printable(msgspec.to_builtins(details)), RunDetails)
 
 
 def build(
@@ -74,9 +76,8 @@ def build(
 
     The output of a command is the name of its file, in the run's directory.
     """
-    last = next((record for record in reversed(records) if record["kind"] in (*_ENDS, "resumed", "plan")), {})
-    end = last if last["kind"] in _ENDS and not running else {}
-    ended = None if running else next(r["at"] for r in reversed(records) if r["kind"] != "released")
+    end = {} if running else _end_record(records)
+    ended = None if running else _last_activity(records)
     meta = contents.meta
     steps = _Steps(contents, records, events, running=running)
     unwatched = unwatched_s(events)
@@ -113,6 +114,18 @@ def build(
         commands=commands,
         runs=[],
     )
+
+
+def _end_record(records: Sequence[Record]) -> Record:
+    """Return the record with which the run's latest attempt ended; an empty one if its process was killed."""
+    latest = next(record for record in reversed(records) if record["kind"] in (*_ENDS, "resumed", "plan"))
+    return latest if latest["kind"] in _ENDS else {}
+
+
+def _last_activity(records: Sequence[Record]) -> float:
+    """Return the time of the run's last record. A later undo does not count."""
+    times: list[float] = [record["at"] for record in records if record["kind"] != "released"]
+    return times[-1]
 
 
 def _interruptions(records: Sequence[Record]) -> Iterator[RunInterruption]:
@@ -154,6 +167,7 @@ class _Steps:
             for event in self._events
             if event["event"] == "step.finished" and "needed" in contents.history.get(event["step"], {})
         }
+        # Errors from before the last resume no longer apply.
         self._errors = {step: (at, error) for step, (at, error) in self._errors.items() if at >= resumed}
 
     def of_node(self, node: str) -> RunNode:
@@ -167,10 +181,13 @@ class _Steps:
         )
 
     def _step(self, step: Step[Any]) -> RunStep:
-        start, finished = self._started.get(step.id), self._finished.get(step.id)
+        start = self._started.get(step.id)
+        finished = self._finished.get(step.id)
         ended, error = self._errors.get(step.id, (None, ""))
         if finished:
-            state, ended, error = ("skipped" if finished["outcome"] == "skipped" else "finished"), finished["at"], ""
+            state = "skipped" if finished["outcome"] == "skipped" else "finished"
+            ended = finished["at"]
+            error = ""
         elif error:
             state = "failed"
         elif start is None:
@@ -178,13 +195,19 @@ class _Steps:
         else:
             state = "running" if self._running else "stopped"
         # Shell scripts are left out: they can contain secrets, for example in URLs.
-        words = ["orchestrator", *step.params["words"]] if "words" in step.params else step.params.get("argv", ())
+        args = step.params.get("argv", ())
+        if "words" in step.params:  # a playbook's step
+            args = ["orchestrator", *step.params["words"]]
+        result = ""
+        if finished:
+            recorded_result = finished.get("result", _passed_checks(step))
+            result = str(self._results.get(step.id, recorded_result))
         return RunStep(
             id=step.id,
             action=step.action,
             state=state,
-            what=format_command([word for word in words if word != "--"], OUTPUT_CHARACTERS) if words else "",
-            result=str(self._results.get(step.id, finished.get("result", _passed_checks(step)))) if finished else "",
+            what=format_command([arg for arg in args if arg != "--"], OUTPUT_CHARACTERS) if args else "",
+            result=result,
             start_s=None if start is None else round(start - self._contents.started, 3),
             took_s=None if start is None or ended is None else round(ended - start, 3),
             error=error,
@@ -193,36 +216,37 @@ class _Steps:
 
     def _versions(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
         """Return the versions before the first upgrade of each component, and after the last that is finished."""
-        found: dict[str, RunVersion] = {}
+        versions: dict[str, RunVersion] = {}
         for step in steps:
-            component, facts = COMPONENTS.get(step.action, ""), self._contents.history.get(step.id, {})
-            component = step.params["component"] if step.action == "service.switch" else component
+            facts = self._contents.history.get(step.id, {})
+            component = step.params["component"] if step.action == "service.switch" else COMPONENTS.get(step.action, "")
             before = facts.get("running") or facts.get("components", {}).get(component)
             if component and before:
-                known = found.setdefault(
+                version = versions.setdefault(
                     component, RunVersion(component=component, before=_version(before), after=None)
                 )
-                known.after = _version(step.params["version"]) if step.id in self._finished else known.after
-        return list(found.values())
+                if step.id in self._finished:
+                    version.after = _version(step.params["version"])
+        return list(versions.values())
 
     def _packages(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
         """Return the packages that the run was to install, with the versions before."""
-        found = {}
+        packages = {}
         for step in steps:
             if step.action == "system.install" and step.id in self._started:
-                before = dict(
-                    text.split("=", 1) for text in self._contents.history.get(step.id, {}).get("versions", ())
-                )
-                for name, version in (update.split("=", 1) for update in step.params["updates"]):
+                facts = self._contents.history.get(step.id, {})
+                before = dict(package.split("=", 1) for package in facts.get("versions", ()))
+                for update in step.params["updates"]:
+                    name, version = update.split("=", 1)
                     after = version if step.id in self._finished else None
-                    found[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
-        return list(found.values())
+                    packages[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
+        return list(packages.values())
 
 
 def _passed_checks(step: Step[Any]) -> str:
     """Return the user's health checks that a finished step has waited for; "" for other steps."""
     names = ", ".join(check["name"] for check in step.params.get("custom", ()))
-    return names and f"passed: {names}"
+    return f"passed: {names}" if names else ""
 
 
 def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
@@ -230,30 +254,32 @@ def waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
 
     If the process died during a wait, the wait ends when it was last reported.
     """
-    found: list[RunWait] = []
-    now: dict[str, RunWait] = {}
+    all_waits: list[RunWait] = []
+    ongoing: dict[str, RunWait] = {}
     for event in events:
-        at = _seconds(event["at"]) - started
+        elapsed_s = _seconds(event["at"]) - started
         reported = event_log.waits(event["event"], event) if event_log.is_wait(event["event"]) else []
         if event["event"] == "step.started":  # again, after a stop
-            now = {}
+            ongoing = {}
         elif reported or event["event"] in ("drain.progress", "step.finished", "step.failed"):
-            subjects = {each["subject"] for each in reported}
-            for subject in [subject for subject in now if subject not in subjects]:
-                ended = now.pop(subject)
-                ended.took_s = round(at - ended.start_s, 3)
-        for each in reported:
-            if each["subject"] not in now:
-                start_s = round(max(0.0, at - each["for_s"]), 3)
-                now[each["subject"]] = RunWait(
-                    why="", budget=each["budget"], pods=[], count=0, start_s=start_s, took_s=0.0
+            subjects = {report["subject"] for report in reported}
+            for subject in ongoing.keys() - subjects:
+                ended = ongoing.pop(subject)
+                ended.took_s = round(elapsed_s - ended.start_s, 3)
+        for report in reported:
+            if report["subject"] not in ongoing:
+                start_s = round(max(0.0, elapsed_s - report["for_s"]), 3)
+                ongoing[report["subject"]] = RunWait(
+                    why="", budget=report["budget"], pods=[], count=0, start_s=start_s, took_s=0.0
                 )
-                found.append(now[each["subject"]])
-            wait = now[each["subject"]]
-            wait.why, wait.took_s = each["why"], round(at - wait.start_s, 3)
-            if each["count"] >= wait.count:
-                wait.pods, wait.count = list(each["pods"]), each["count"]
-    return [wait for wait in found if wait.took_s >= WAIT_S]
+                all_waits.append(ongoing[report["subject"]])
+            wait = ongoing[report["subject"]]
+            wait.why = report["why"]
+            wait.took_s = round(elapsed_s - wait.start_s, 3)
+            if report["count"] >= wait.count:
+                wait.pods = list(report["pods"])
+                wait.count = report["count"]
+    return [wait for wait in all_waits if wait.took_s >= WAIT_S]
 
 
 def printable(value: Any) -> Any:

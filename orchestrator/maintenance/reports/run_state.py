@@ -9,12 +9,12 @@ from orchestrator.errors import BadUsage, FactUnreadable, Paused
 from orchestrator.maintenance.holds.local import local_hold
 
 
-def rollout_state(run: str, stored: str) -> str:
+def rollout_state(run: str, stored_state: str) -> str:
     """Return `waiting`, `held` or `abandoned` if that describes a rollout, or else its stored state."""
-    if stored == "released":
+    if stored_state == "released":
         return "abandoned"
-    if stored not in ("stopped", "failed"):
-        return stored
+    if stored_state not in ("stopped", "failed"):
+        return stored_state
     directory = runs.directory(run)
     with suppress(BadUsage, FactUnreadable):
         key, _ = journal.read(directory).meta[runs.ROLLOUT]
@@ -22,13 +22,13 @@ def rollout_state(run: str, stored: str) -> str:
             return hold.state.value
         if journal.records(directory)[-1].get("exit_code") == Paused.exit_code:
             return "waiting"
-    return stored
+    return stored_state
 
 
-def process_id(run: str, stored: str) -> str:
+def process_id(run: str, stored_state: str) -> str:
     """Return the ID of the process that works on a run; "" if there is none on this machine."""
     directory = runs.directory(run)
     with suppress(BadUsage, FactUnreadable, OSError):
-        if stored == "running" and journal.read(directory).meta.get(runs.MACHINE) == runs.machine():
+        if stored_state == "running" and journal.read(directory).meta.get(runs.MACHINE) == runs.machine():
             return (directory / journal.LOCK).read_text(encoding="utf-8").strip()
     return ""

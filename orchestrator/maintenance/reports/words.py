@@ -9,21 +9,29 @@ from orchestrator.engine import runs
 from orchestrator.engine.host import format_command
 from orchestrator.kube.replicas import BUDGET
 from orchestrator.maintenance.reports.run_state import process_id, rollout_state
-from orchestrator.maintenance.reports.schema import RunCommand, RunDetails, RunNode, RunShortage, RunStep, RunWait
+from orchestrator.maintenance.reports.schema import (
+    RunCommand,
+    RunDetails,
+    RunInterruption,
+    RunNode,
+    RunShortage,
+    RunStep,
+    RunWait,
+)
 from orchestrator.maintenance.undo import next_commands
 from orchestrator.output.console import verb
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
 #: How many pods a line lists.
-PODS = 3
+_MAX_PODS = 3
 #: How many workloads the text and Markdown reports list.
 SHORTAGES = 20
 #: How many characters of a command a line shows.
-COMMAND = 100
+_MAX_COMMAND_LENGTH = 100
 SHORTAGE_COLUMNS = ("LOWEST", "BELOW FOR", "KIND", "NAME")
 #: States of runs that can be resumed.
-_OPEN = ("stopped", "failed")
+_RESUMABLE_STATES = ("stopped", "failed")
 
 
 def span(seconds: float) -> str:
@@ -54,7 +62,7 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
         ("exit code", "" if run.exit_code is None else str(run.exit_code)),
         ("started", started),
         ("took", "" if run.took_s is None else span(run.took_s)),
-        ("interrupted", "; ".join(f"{i.at[11:16]} to {i.resumed[11:16]}, {i.why}" for i in run.interruptions)),
+        ("interrupted", "; ".join(map(_describe_interruption, run.interruptions))),
         ("workloads", available(run)),
         ("by", by),
         ("cluster", f"{run.server} (context {run.context})" if run.context else run.server),
@@ -62,14 +70,21 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
     return [(label, value) for label, value in rows if value]
 
 
+def _describe_interruption(interruption: RunInterruption) -> str:
+    stopped = datetime.fromisoformat(interruption.at)
+    resumed = datetime.fromisoformat(interruption.resumed)
+    return f"{stopped:%H:%M} to {resumed:%H:%M}, {interruption.why}"
+
+
 def available(run: RunDetails) -> str:
     """Summarize whether the workloads kept their replicas during the run; "" if they were not watched."""
     if run.availability is None or run.unwatched_s is None:
         return ""
-    fell = [row.kind == BUDGET for row in run.availability if not row.before]
-    numbers = ((fell.count(False), "workload"), (fell.count(True), "PDB"))
-    short = " and ".join(count(number, noun) for number, noun in numbers if number)
-    text = f"{short} had too few Ready pods" if short else "no workload dropped below its replica count"
+    kinds = [row.kind for row in run.availability if not row.before]
+    pdbs = kinds.count(BUDGET)
+    numbers = ((len(kinds) - pdbs, "workload"), (pdbs, "PDB"))
+    subjects = " and ".join(count(number, noun) for number, noun in numbers if number)
+    text = f"{subjects} had too few Ready pods" if subjects else "no workload dropped below its replica count"
     return text + (f" (not watched for {span(run.unwatched_s)})" if run.unwatched_s >= 1 else "")
 
 
@@ -85,30 +100,41 @@ def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:
     )
 
 
-def shortages(found: Sequence[RunShortage]) -> tuple[list[tuple[str, str, str, str]], str]:
-    """Return the first of `found`, with notes after the names, and a line that counts the rest."""
+def shortages(all_shortages: Sequence[RunShortage]) -> tuple[list[tuple[str, str, str, str]], str]:
+    """Return rows for the first shortages, with notes after the names, and a line that counts the rest."""
     rows = [
         (lowest, took, kind, f"{name} ({notes})" if notes else name)
-        for lowest, took, kind, name, notes in map(shortage, found[:SHORTAGES])
+        for lowest, took, kind, name, notes in map(shortage, all_shortages[:SHORTAGES])
     ]
-    left = len(found) - len(rows)
-    return rows, f"… and {left} more (`-o json` lists all)" if left else ""
+    omitted = len(all_shortages) - len(rows)
+    return rows, f"… and {omitted} more (`-o json` lists all)" if omitted else ""
 
 
 def remedies(run: RunDetails) -> list[tuple[str, str]]:
     """Return what to do about a run that is not finished, as the labels and texts that its error printed."""
-    said = [("hint", line) for line in run.remedy.splitlines() if line.strip()]
-    ways = next_commands(run.id) if run.id and run.state in _OPEN else []
-    return [*said, *((label, line) for label, line in ways if line not in run.remedy.splitlines())]
+    hints = run.remedy.splitlines()
+    rows = [("hint", line) for line in hints if line.strip()]
+    if run.id and run.state in _RESUMABLE_STATES:
+        rows += [(label, line) for label, line in next_commands(run.id) if line not in hints]
+    return rows
 
 
 def step_name(step: RunStep) -> str:
     """Return the name of a step, such as `drain`, or `run: orchestrator drain node-1`."""
     what = step.what.partition("\n")[0]
-    if len(what) > COMMAND:
-        what = what[: COMMAND - 1] + "…"
+    if len(what) > _MAX_COMMAND_LENGTH:
+        what = what[: _MAX_COMMAND_LENGTH - 1] + "…"
     name = verb(step.action, step.id).removeprefix("rollout.")
     return f"{name}: {what}" if what else name
+
+
+def step_notes(run: RunDetails, step: RunStep) -> list[str]:
+    """Return a step's result and waits, and its error unless the run's error already contains it."""
+    notes = [step.result] if step.result else []
+    notes += map(wait, step.waits)
+    if step.error not in run.error:
+        notes.append(step.error)
+    return notes
 
 
 def packages(node: RunNode) -> list[str]:
@@ -126,8 +152,9 @@ def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
 
 def wait(waited: RunWait) -> str:
     """Describe what a step waited for: `waited 2m3s for PDB shop/web to allow an eviction (shop/web-1)`."""
-    pods = names(waited.pods, PODS, waited.count)
-    return f"waited {span(waited.took_s)}{_reason(waited.why)}{f' ({pods})' if pods else ''}"
+    pods = names(waited.pods, _MAX_PODS, waited.count)
+    text = f"waited {span(waited.took_s)}{_reason(waited.why)}"
+    return f"{text} ({pods})" if pods else text
 
 
 def _reason(why: str) -> str:
@@ -159,19 +186,19 @@ def versions(node: RunNode) -> str:
     return ", ".join(f"{v.component} {v.before} → {v.after or 'not upgraded'}" for v in node.versions)
 
 
-def command(ran: RunCommand) -> str:
+def command(executed: RunCommand) -> str:
     """Return a command as one line."""
-    return format_command(ran.words, COMMAND)
+    return format_command(executed.words, _MAX_COMMAND_LENGTH)
 
 
-def command_outcome(ran: RunCommand) -> str:
+def command_outcome(executed: RunCommand) -> str:
     """Describe how a command exited."""
-    end = "did not exit" if ran.exit_code is None else f"exit code {ran.exit_code}"
-    return f"{end}, {span(ran.took_s)}"
+    end = "did not exit" if executed.exit_code is None else f"exit code {executed.exit_code}"
+    return f"{end}, {span(executed.took_s)}"
 
 
 def failed_commands(run: RunDetails) -> list[RunCommand]:
     """Return the last command that failed on each host where a step failed."""
     hosts = {node.name for node in run.nodes if any(step.state == "failed" for step in node.steps)}
-    last = {ran.host: ran for ran in run.commands if ran.host in hosts and ran.exit_code != 0}
+    last = {executed.host: executed for executed in run.commands if executed.host in hosts and executed.exit_code != 0}
     return list(last.values())
