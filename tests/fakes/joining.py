@@ -33,8 +33,9 @@ BARE = {
     "boot": "running", "next_name": "node-4", "cgroup": "cgroup2fs",
 }  # fmt: skip
 SCRIPTS = {
-    steps.CLAIM: "claim", steps.SETTINGS: "settings", steps.CERTIFICATES: "certificates", steps.OPEN: "open",
-    steps.CLOSE: "close", steps.UNDO: "undo", steps.PREPARE: "prepare", steps.JOIN: "join", steps.ETCDCTL: "etcdctl",
+    steps.CLAIM: "claim", steps.SETTINGS: "settings", steps.CERTIFICATES: "certificates",
+    steps.CREATE_TOKEN: "open", steps.DELETE_TOKEN: "close",
+    steps.UNDO: "undo", steps.PREPARE: "prepare", steps.JOIN: "join", steps.ETCDCTL: "etcdctl",
 }  # fmt: skip
 #: Of a single healthy member.
 ETCD_ANSWER = (Path(__file__).parents[1] / "facts/hosts/etcd.txt").read_text()

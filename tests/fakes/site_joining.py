@@ -46,8 +46,8 @@ class JoiningOnHost(HostPart):
             add.CLAIM: self.claim,
             add.SETTINGS: self.collect_files,
             add.CERTIFICATES: self.collect_files,
-            add.OPEN: self.create_token,
-            add.CLOSE: self.delete_token,
+            add.CREATE_TOKEN: self.create_token,
+            add.DELETE_TOKEN: self.delete_token,
             add.UNDO: self.uninstall,
             scripts.whole("maintenance/node_membership/add/run_kubectl.sh"): self.label,
             remove.STOP_API_SERVER: self.stop_api_server,
@@ -114,7 +114,7 @@ class JoiningOnHost(HostPart):
         facts = BARE | {"name": self.machine.name, "next_name": self.machine.name}
         parts = [section(name, text=text) for name, text in facts.items()]
         if not self.clean:
-            parts.append(section("occupied", remove.KUBELET))
+            parts.append(section("occupied", remove.KUBELET_KUBECONFIG))
         return "".join([*parts, *map(section, sorted(self.progress)), section("end")])
 
     def claim(self, **_):
@@ -150,7 +150,7 @@ class JoiningOnHost(HostPart):
 
     def _list_left(self):
         machine = self.machine
-        left = [] if self.clean else [remove.KUBELET, "/etc/cni/net.d/10-net.conflist", *machine.components]
+        left = [] if self.clean else [remove.KUBELET_KUBECONFIG, "/etc/cni/net.d/10-net.conflist", *machine.components]
         parts = [section("left", each) for each in left]
         if not machine.units.runs("kubelet"):
             parts.append(section("halted"))

@@ -5,7 +5,7 @@ import pytest
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BadUsage, CommandFailed, Refused
-from orchestrator.maintenance.host_updates.facts import UPDATES, ask_for, parse_updates, select
+from orchestrator.maintenance.host_updates.facts import UPDATES, parse_updates, query_arguments, select
 from orchestrator.maintenance.host_updates.package_steps import (
     STILL_INSTALLING,
     FetchUpdates,
@@ -72,7 +72,7 @@ def host(tmp_path, old):
 
 
 def updates(host, packages="all", exclude="", **more):
-    done = host.run(UPDATES.script, *ask_for(select(packages, exclude)), **more)
+    done = host.run(UPDATES.script, *query_arguments(select(packages, exclude)), **more)
     assert done.returncode == 0, done.stderr
     return parse_updates("n", done.stdout)
 

@@ -6,6 +6,7 @@ describe_activity() {
   for file in /var/lib/dpkg/lock-frontend /var/lib/dpkg/lock /var/lib/apt/lists/lock \
     /var/lib/rpm/.rpm.lock /usr/lib/sysimage/rpm/.rpm.lock; do
     inode=$(stat -c %i "$file" 2> /dev/null) || continue
+    # The processes with a write lock on this inode.
     for pid in $(awk -v end=":$inode" \
       '$4 == "WRITE" && substr($6, length($6) - length(end) + 1) == end { print $5 }' /proc/locks); do
       heading lock "$file" "$pid"; tr '\0' ' ' < "/proc/$pid/cmdline" 2> /dev/null | body

@@ -1,3 +1,4 @@
+# Print the boot ID, and the state of each container runtime or Kubernetes unit that is not stopped.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/node_programs.sh
 set -u
@@ -6,6 +7,7 @@ for unit in containerd crio docker cri-docker kubelet $(node_units | cut -d ' ' 
   state=$(systemctl is-active "$unit" 2> /dev/null)
   [ "$state" = inactive ] || [ -z "$state" ] || heading unit "$unit" "$state"
 done
+# Succeed if kube-proxy's metrics show that it has synced its rules at least once.
 # Source: kube-proxy, `SetDefaults_KubeProxyConfiguration`: with an IPv6 `bindAddress`, its metrics are on ::1.
 rules_written() {
   for address in 127.0.0.1 ::1; do

@@ -52,7 +52,7 @@ from orchestrator.maintenance.host_updates.readiness import (
     cluster_findings,
     host_findings,
 )
-from orchestrator.maintenance.host_updates.servers import only_servers, quorum_findings
+from orchestrator.maintenance.host_updates.servers import indispensable_servers, quorum_findings
 from orchestrator.maintenance.node_membership.add.command import read_version
 from orchestrator.maintenance.node_membership.add.plan import AddRequest
 from orchestrator.maintenance.node_membership.add.steps import PrepareMachine
@@ -114,18 +114,22 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     control_planes = find_control_planes(reader, nodes, options.nodes)
     etcd = read_members(reader, control_planes) if set(control_planes) & set(options.nodes) else EtcdFacts()
     leaders = leading_hosts(reader, control_planes, etcd)
-    workers = sum(1 for node in selected if node.name not in control_planes)
-    options, why = resolve_strategy(options, nodes.values(), workers)
-    replaces = options.strategy == "replace"
-    work = read_work(reader, selected, options.hosts, control_planes, leaders, replaces_workers=replaces)
+    worker_count = sum(1 for node in selected if node.name not in control_planes)
+    options, why = resolve_strategy(options, nodes.values(), worker_count)
+    replaces_workers = options.strategy == "replace"
+    work = read_work(reader, selected, options.hosts, control_planes, leaders, replaces_workers=replaces_workers)
     if rancher.distribution(selected) and len(control_planes) > 1:
-        needed = only_servers(nodes.values(), etcd)
-        outages = tuple(t.name for t in work.targets if t.name in needed and t.reboot is not False)
+        needed = indispensable_servers(nodes.values(), etcd)
+        outages = tuple(target.name for target in work.targets if target.name in needed and target.may_reboot)
         work = replace(work, outages=outages, outage_reason="no other server can take over")
-    new = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say)) if replaces else None
-    if new:
-        work = replace(work, replaced={one.old: one.new.name for one in new.replacements})
-    at_once = min(workers, options.max_unavailable)
+    new_workers = (
+        _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say)) if replaces_workers else None
+    )
+    if new_workers:
+        work = replace(
+            work, replaced={replacement.old: replacement.new.name for replacement in new_workers.replacements}
+        )
+    at_once = min(worker_count, options.max_unavailable)
     unfinished = unfinished_run(options.kind, app.session.server)
     safeguards = read_safeguards(
         reader, options.settings, nodes.values(), max_unavailable=at_once, unfinished=unfinished
@@ -134,19 +138,45 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     if len(control_planes) > 1 and any(target.control_plane and not target.idle for target in work.targets):
         address = find_address(reader, control_planes, app.session.server)
     options = replace(options, safeguards=safeguards, api_address=address)
-    plan = planner.system(work.targets, control_planes, options, new)
-    stays = [target for target in work.targets if not target.idle and target.name not in work.replaced]
-    rebooting = [target.name for target in stays if target.reboot is not False]
-    found = check_hosts(app, [target.name for target in stays], options.accept, say, rebooting=rebooting)
-    found += tuple(quorum_findings((nodes[t.name] for t in stays if t.restarts or t.name in rebooting), etcd))
-    found += safeguards.findings_for(plan)
-    if options.hosts.command and (wanted := options.hosts.command.kubelet_version):
-        changed = [nodes[target.name] for target in stays]
-        found += tuple(_upgrade_findings(reader, wanted, changed, [nodes[name] for name in control_planes], etcd))
+    plan = planner.system(work.targets, control_planes, options, new_workers)
+    findings = _run_checks(
+        app, options, work, nodes=nodes, control_planes=control_planes, etcd=etcd, plan=plan, say=say
+    )
+    return PreparedMaintenance(
+        plan=plan, work=work, strategy=options.strategy, why=why, findings=findings, api_address=address
+    )
+
+
+def _run_checks(
+    app: Connection,
+    options: SystemOptions,
+    work: HostWork,
+    *,
+    nodes: Mapping[str, Node],
+    control_planes: Sequence[str],
+    etcd: EtcdFacts,
+    plan: Plan,
+    say: Callable[[str], None],
+) -> tuple[Finding, ...]:
+    """Run the safety checks for the hosts that are changed in place."""
+    targets = [target for target in work.targets if not target.idle and target.name not in work.replaced]
+    rebooting = [target.name for target in targets if target.may_reboot]
+    stopping = [nodes[target.name] for target in targets if target.restarts or target.may_reboot]
+
+    findings = list(check_hosts(app, [target.name for target in targets], options.accept, say, rebooting=rebooting))
+    findings += quorum_findings(stopping, etcd)
+    findings += options.safeguards.findings_for(plan)
+    command = options.hosts.command
+    if command and command.kubelet_version:
+        changed = [nodes[target.name] for target in targets]
+        control_plane_nodes = [nodes[name] for name in control_planes]
+        findings += _upgrade_findings(app.reader, command.kubelet_version, changed, control_plane_nodes, etcd)
+
     # Installing updates also completes an interrupted installation.
-    repaired = {target.name for target in stays if target.updates}
-    findings = tuple(f for f in found if f.check != "UnfinishedPackages" or f.where not in repaired)
-    return PreparedMaintenance(plan, work, options.strategy, why, findings, address)
+    repaired = {target.name for target in targets if target.updates}
+    return tuple(
+        finding for finding in findings if finding.check != "UnfinishedPackages" or finding.where not in repaired
+    )
 
 
 def _upgrade_findings(
@@ -161,7 +191,7 @@ def _upgrade_findings(
 
 
 def work_of(plan: Plan) -> HostWork:
-    """Return what the plan of a journal does on each host, as far as the last lines of a run report it."""
+    """Reconstruct from a stored plan what it does on each host, in enough detail for the run's final summary."""
     updates = {step.node: step.params.updates for step in plan.steps_of(InstallUpdates.Params)}
     commands = {
         step.node: HostCommand(step.params.argv, step.params.run_timeout_s)
@@ -188,7 +218,7 @@ def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None
             raise HostUnreachable(answer.text, remedy=remedy)
         reader.ask(node.name, CLOCK)  # its kubelet reports, so the connection gets the usual retries
 
-    failed = {each.item.name: each.error for each in attempt_all(selected, reach) if each.error}
+    failed = {outcome.item.name: outcome.error for outcome in attempt_all(selected, reach) if outcome.error}
     if not failed:
         return
     error = merge_errors(list(failed.values()))
@@ -203,16 +233,18 @@ def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], select
 
     Unlabeled nodes are recognized by their services. Unselected hosts are only checked if a selected one is unlabeled.
     """
-    found = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
+    control_planes = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
 
-    def serves(name: str) -> bool:
-        return name in found or parse_units(reader.ask(name, UNITS)).control_plane
+    def runs_control_plane(name: str) -> bool:
+        return name in control_planes or parse_units(reader.ask(name, UNITS)).control_plane
 
-    answers = run_all(selected, serves)
-    if unlabelled := {name for name, does in answers.items() if does} - found:
-        others = attempt_all([name for name in nodes if name not in answers], serves)
-        found |= unlabelled | {each.item for each in others if each.value}
-    return tuple(name for name in nodes if name in found)
+    results = run_all(selected, runs_control_plane)
+    unlabeled = {name for name in selected if results[name] and name not in control_planes}
+    if unlabeled:
+        others = attempt_all([name for name in nodes if name not in selected], runs_control_plane)
+        control_planes |= unlabeled
+        control_planes |= {outcome.item for outcome in others if outcome.value}
+    return tuple(name for name in nodes if name in control_planes)
 
 
 def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> tuple[Options, str]:
@@ -240,23 +272,33 @@ def check_hosts(
     """
     if not names:
         return ()
-    deadline, reported = app.clock.now() + BUSY_WAIT_S, ""
+    deadline = app.clock.now() + BUSY_WAIT_S
+    reported = ""
     while True:
-        outcomes = attempt_all(names, lambda name: app.reader.ask(name, READINESS))
-        if all_answer and (errors := [outcome.error for outcome in outcomes if outcome.error]):
-            raise merge_errors(errors)
-        nodes = {node.name: node for node in app.reader.nodes()}
-        found = [*cluster_findings(nodes.values(), app.reader.workloads(), app.clock.wall())]
-        found += automatic_updates({each.item: each.value or "" for each in outcomes})
-        for each in outcomes:
-            found += host_findings(nodes[each.item], each.value or "", reboots=each.item in rebooting)
-        busy = [f"{f.where}: {f.text}" for f in found if f.check in TRANSIENT and f.check not in accept]
+        findings = _read_findings(app, names, rebooting, skip_unreachable=not all_answer)
+        busy = [f"{f.where}: {f.text}" for f in findings if f.check in TRANSIENT and f.check not in accept]
         if not busy or app.settings.dry_run is not DryRun.NONE or app.clock.now() >= deadline:
-            return tuple(found)
+            return tuple(findings)
         if busy[0] != reported:
             reported = busy[0]
             say(f"Waiting for {reported}")
         app.clock.sleep(POLL_S)
+
+
+def _read_findings(
+    app: Connection, hosts: Sequence[str], rebooting: Collection[str], *, skip_unreachable: bool
+) -> list[Finding]:
+    outcomes = attempt_all(hosts, lambda name: app.reader.ask(name, READINESS))
+    errors = [outcome.error for outcome in outcomes if outcome.error]
+    if errors and not skip_unreachable:
+        raise merge_errors(errors)
+    outputs = {outcome.item: outcome.value or "" for outcome in outcomes}
+    nodes = {node.name: node for node in app.reader.nodes()}
+    findings = list(cluster_findings(nodes.values(), app.reader.workloads(), app.clock.wall()))
+    findings += automatic_updates(outputs)
+    for name, output in outputs.items():
+        findings += host_findings(nodes[name], output, reboots=name in rebooting)
+    return findings
 
 
 def _new_workers(
@@ -266,15 +308,16 @@ def _new_workers(
     suffix = f"{datetime.fromtimestamp(app.clock.wall(), UTC):%Y%m%d-%H%M}"
     control_planes = tuple(node.name for node in nodes.values() if node.control_plane and node.ready)
     request = AddRequest(read_version(app.reader, control_planes) if old else "", control_planes, accept=options.accept)
+    replacements = find_machines(
+        app, old, options.machines, suffix, request, plan=options.name, nodes=tuple(nodes.values()), files=files
+    )
     return NewWorkers(
-        find_machines(
-            app, old, options.machines, suffix, request, plan=options.name, nodes=tuple(nodes.values()), files=files
-        ),
-        options.machines,
-        request,
-        options.hosts.selection or UpdateSelection(),
+        replacements=replacements,
+        machines=options.machines,
+        request=request,
+        selection=options.hosts.selection or UpdateSelection(),
         # Assume that the new machines are like the old ones.
-        reboots=options.hosts.policy is not RebootPolicy.NEVER and not _cannot_reboot(app.reader, old, options.hosts),
+        reboots=options.hosts.policy is not RebootPolicy.NEVER and not _reboot_refusals(app.reader, old, options.hosts),
     )
 
 
@@ -289,9 +332,10 @@ def read_work(
 ) -> HostWork:
     """Read what the hosts of `nodes` need. Refuse a reboot that cannot work. Replaced workers are not rebooted."""
     staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
-    refusals = _cannot_reboot(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
+    refusals = _reboot_refusals(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
     hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, refusals))
-    targets, versions = [], {node.name: node.kubelet_version for node in nodes}
+    targets = []
+    versions = {node.name: node.kubelet_version for node in nodes}
     for name, host in hosts.items():
         reboot = planner.needs_reboot(host, options.policy)
         if reboot and name in refusals:
@@ -312,7 +356,7 @@ def read_work(
         reason = "the only control plane node"
     elif len(control_planes) == 2 and leaders:  # without a leader among them, etcd runs elsewhere
         reason = "etcd needs both of its members"
-    outages = tuple(t.name for t in targets if reason and t.control_plane and t.reboot is not False)
+    outages = tuple(target.name for target in targets if reason and target.control_plane and target.may_reboot)
     return HostWork(hosts, tuple(targets), outages, reason)
 
 
@@ -330,21 +374,21 @@ def _read_host(reader: ClusterReader, options: HostOptions, refusals: Mapping[st
     if options.selection:
         return read_updates(reader, name, options.selection)
     if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
-        return HostUpdates("")
+        return HostUpdates(system="")
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
         raise refusals.get(name) or Refused(
             f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
             remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
         )
-    return HostUpdates("", reboot=answer.required, reboots=answer.packages)
+    return HostUpdates(system="", reboot=answer.required, reboots=answer.packages)
 
 
-def _cannot_reboot(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
+def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
     """Return the error for each of these nodes whose host must not be rebooted."""
     without_reboot = ("--reboot", "never") if options.selection or options.command else ()
     containers = find_unbootable(reader, [node.name for node in nodes])
-    found = {}
+    refusals = {}
     for node in nodes:
         if node.name in containers:
             problem = f"{node.name} cannot reboot: it is a container that shares its host's kernel"
@@ -356,5 +400,5 @@ def _cannot_reboot(reader: ClusterReader, nodes: Sequence[Node], options: HostOp
             continue
         if without_reboot:
             remedy += "; or update it without a reboot"
-        found[node.name] = Refused(problem, remedy=remedy, with_flags=without_reboot)
-    return found
+        refusals[node.name] = Refused(problem, remedy=remedy, with_flags=without_reboot)
+    return refusals

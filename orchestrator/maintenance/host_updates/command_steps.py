@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import define, sections
@@ -29,9 +31,11 @@ WORKING_DIRECTORY = define("working-directory", script(__file__, "working_direct
 SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh"), 30.0)
 RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
 #: Timeouts in seconds.
-SEND_S, _QUICK_S = 1800.0, 30.0
+SEND_S = 1800.0
+_QUICK_S = 30.0
 #: How much of a failed command's output its error shows.
-_MAX_LINES, _MAX_CHARACTERS = 8, 200
+_MAX_LINES = 8
+_MAX_CHARACTERS = 200
 
 
 def _directory(step: Step[Any]) -> str:
@@ -39,8 +43,8 @@ def _directory(step: Step[Any]) -> str:
 
 
 def _create_directory(writer: ClusterWriter, step: Step[Any]) -> None:
-    private = ["install", "-d", "-m", "700", f"{STATE}/{step.params.plan}", _directory(step)]
-    run_command(writer, step.node, private, timeout_s=_QUICK_S)
+    argv = ["install", "-d", "-m", "700", f"{STATE}/{step.params.plan}", _directory(step)]
+    run_command(writer, step.node, argv, timeout_s=_QUICK_S)
 
 
 class SendCommand(Converge):
@@ -62,9 +66,9 @@ class SendCommand(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), step.params.program))
-        present = parts.text("files").splitlines()
+        checksum_lines = parts.text("files").splitlines()
         missing = [
-            file for file in step.params.files if f"{file.sha256}  {_directory(step)}/{file.name}" not in present
+            file for file in step.params.files if f"{file.sha256}  {_directory(step)}/{file.name}" not in checksum_lines
         ]
         is_sent = any(step.params.program == f"./{file.name}" for file in step.params.files)
         return self.Facts(
@@ -88,10 +92,11 @@ class SendCommand(Converge):
         run.guard()
         directory = _directory(step)
         _create_directory(writer, step)
-        for file in (each for each in step.params.files if each.name in facts.missing):
-            run.guard()
-            host = writer.host(step.node)
-            host.send(Path(file.path), f"{directory}/{file.name}", mode=0o755, owner="root:root", timeout_s=SEND_S)
+        for file in step.params.files:
+            if file.name in facts.missing:
+                run.guard()
+                host = writer.host(step.node)
+                host.send(Path(file.path), f"{directory}/{file.name}", mode=0o755, owner="root:root", timeout_s=SEND_S)
 
 
 def _is_unchanged(file: LocalFile) -> bool:
@@ -102,7 +107,7 @@ def _is_unchanged(file: LocalFile) -> bool:
 
 
 class RunPreparation(Converge):
-    """Run the command of `--prepare` while the node is in service. It is repeated only as `RunHostCommand` is."""
+    """Run the command of `--prepare` while the node is in service. Like `RunHostCommand`, it runs once."""
 
     name = "command.prepare"
     label = "prepare the host"
@@ -151,7 +156,7 @@ class RunHostCommand(Converge):
         state: str = "absent"  # as in `JobStatus`
         succeeded: bool = False
         going_down: bool = False  # the command has started or scheduled a reboot
-        away: str = ""  # why the host is unreachable
+        connection_error: str = msgspec.field(default="", name="away")  # why the host is unreachable
         schedulable: bool = False  # only read while the command has not started
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -161,15 +166,15 @@ class RunHostCommand(Converge):
         except OtherMachine:
             raise
         except HostError as err:
-            return self.Facts(away=str(err))
+            return self.Facts(connection_error=str(err))
         schedulable = job.state == "absent" and not reader.node(step.node).unschedulable
         return self.Facts(state=job.state, succeeded=job.succeeded, going_down=going_down, schedulable=schedulable)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.away and step.id not in history:
-            return Blocked(facts.away, str(suggest.orchestrator("hosts check", step.node)))
-        if facts.away or facts.going_down:
-            return Needed(facts.away or "the command succeeded, and the host is about to reboot")
+        if facts.connection_error and step.id not in history:
+            return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
+        if facts.connection_error or facts.going_down:
+            return Needed(facts.connection_error or "the command succeeded, and the host is about to reboot")
         if facts.succeeded:
             return Done("exited with code 0")
         if blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable):
@@ -177,7 +182,7 @@ class RunHostCommand(Converge):
         return Needed(format_command([*map(without_passwords, step.params.argv)]), again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if facts.succeeded or facts.away:
+        if facts.succeeded or facts.connection_error:
             return
         if facts.state == "absent":
             wait_for_quorum_without(writer, step, facts.state, run)
@@ -262,24 +267,24 @@ class RemoveCommandFiles(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         running: bool = False
-        left: bool = False
-        away: str = ""  # why the host is unreachable
+        has_files: bool = msgspec.field(default=False, name="left")
+        connection_error: str = msgspec.field(default="", name="away")  # why the host is unreachable
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
             job = reader.job_status(step.node, JobId(step.params.plan, step.params.step))
             parts = sections(reader.ask(step.node, WORKING_DIRECTORY, _directory(step), "true"))
         except HostError as err:
-            return self.Facts(away=str(err))
-        return self.Facts(running=job.state == "running", left=job.state != "absent" or "files" in parts)
+            return self.Facts(connection_error=str(err))
+        return self.Facts(running=job.state == "running", has_files=job.state != "absent" or "files" in parts)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.running:
             stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
             return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")
-        if facts.away:
-            return Done(f"{STATE}/{step.params.plan} stays on the host: {facts.away}")
-        return Needed("files to remove") if facts.left else Done("no files are left")
+        if facts.connection_error:
+            return Done(f"{STATE}/{step.params.plan} stays on the host: {facts.connection_error}")
+        return Needed("files to remove") if facts.has_files else Done("no files are left")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()

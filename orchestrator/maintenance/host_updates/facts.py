@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
 
 from orchestrator.cluster.facts.packages import DEPENDENCIES, KUBERNETES, parse_installed
 from orchestrator.cluster.facts.reboot import parse_reboot
@@ -15,7 +19,8 @@ from orchestrator.shell import script
 from orchestrator.text import size
 
 #: All updates, or only security updates. Any other value is a package name.
-ALL, SECURITY = "all", "security"
+ALL = "all"
+SECURITY = "security"
 
 #: Container runtimes and their helpers.
 RUNTIME = (
@@ -25,7 +30,7 @@ RUNTIME = (
 #: The packages of k3s and RKE2. Source: their `install.sh`: the repositories stay enabled, and exclude nothing.
 RANCHER = ("rke2-server", "rke2-agent", "rke2-common", "rke2-selinux", "k3s-selinux")
 #: Packages that are only updated if `--packages` lists them.
-STAYS = (*KUBERNETES, *DEPENDENCIES, *RUNTIME, *RANCHER)
+KEPT_BACK = (*KUBERNETES, *DEPENDENCIES, *RUNTIME, *RANCHER)
 #: Packages that provide the kubelet or a runtime daemon. `runc` exits once a container has started.
 _SERVICES = frozenset(
     {"kubelet", *RUNTIME, *RANCHER} - {"runc", "crun", "cri-o-runc", "conmon", "docker-ce-cli", "moby-runc"}
@@ -57,7 +62,7 @@ _UNITS = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "
 #: Source: apt 2.6, `private-install.cc`.
 _GROWS = re.compile(r"^After this operation, ([\d.,]+) ([kMG]?)B of additional", re.MULTILINE)
 
-#: What a host would install. `ask_for` returns the arguments.
+#: What a host would install. `query_arguments` returns the arguments.
 UPDATES = define("updates", script(__file__, "updates.sh"), 300.0)
 #: The state of packages. The arguments are `NAME=VERSION`.
 INSTALLED = define("installed", script(__file__, "installed.sh"), 120.0)
@@ -97,6 +102,13 @@ class HostUpdates:
     restarts: tuple[str, ...] = ()
 
 
+class _Simulation(NamedTuple):
+    """The result of a simulated upgrade."""
+
+    updates: tuple[Update, ...]
+    kept_back: tuple[str, ...]
+
+
 def select(packages: str, exclude: str = "") -> UpdateSelection:
     """Parse the values of `--packages` and `--exclude`, which are comma-separated lists."""
     wanted = _names("--packages", packages)
@@ -111,18 +123,19 @@ def select(packages: str, exclude: str = "") -> UpdateSelection:
 
 
 def _names(flag: str, text: str) -> tuple[str, ...]:
-    names = tuple(dict.fromkeys(name for part in text.split(",") if (name := part.strip())))
+    stripped = (part.strip() for part in text.split(","))
+    names = tuple(dict.fromkeys(name for name in stripped if name))
     for name in names:
         if not _NAME.fullmatch(name):
             raise BadUsage(f'invalid {flag} "{name}": not a package name', remedy="use names such as `openssl,curl`")
     return names
 
 
-def ask_for(selection: UpdateSelection) -> tuple[str, ...]:
+def query_arguments(selection: UpdateSelection) -> tuple[str, ...]:
     """Return the arguments of `UPDATES` for a selection."""
     named = () if selection.packages in {(ALL,), (SECURITY,)} else selection.packages
-    how = "names" if named else selection.packages[0]
-    return (how, " ".join(selection.exclude), " ".join(STAYS), *named)
+    mode = "names" if named else selection.packages[0]
+    return (mode, " ".join(selection.exclude), " ".join(KEPT_BACK), *named)
 
 
 def needs_reboot(names: Iterable[str]) -> tuple[str, ...]:
@@ -130,9 +143,9 @@ def needs_reboot(names: Iterable[str]) -> tuple[str, ...]:
     return tuple(name for name in names if _REBOOTS.fullmatch(name))
 
 
-def parse_updates(node: str, answer: str) -> HostUpdates:
+def parse_updates(node: str, output: str) -> HostUpdates:
     """Parse the answer of `UPDATES`. Raise an error if the host cannot install the updates."""
-    parts = sections(answer)
+    parts = sections(output)
     system = parts.text("system")
     if not system:
         raise FactUnreadable(f"{node} did not report its operating system", remedy=f"check /etc/os-release on {node}")
@@ -152,17 +165,18 @@ def parse_updates(node: str, answer: str) -> HostUpdates:
             remedy="install all updates instead",
             with_flags=("--packages all",),
         )
-    updates, kept = (_parse_apt if family == "apt" else _parse_dnf)(node, parts)
+    updates, kept = _parse_apt(node, parts) if family == "apt" else _parse_dnf(node, parts)
     _check_space(node, parts, updates)
-    asking, restarting = parts.text("reboots").split(), parts.text("restarts").split()
+    requesting_reboot = parts.text("reboots").split()
+    restarting = parts.text("restarts").split()
     names = [update.name for update in updates]
     return HostUpdates(
         system,
         updates,
         kept,
         release=parts.text("release"),
-        reboot=parse_reboot(answer).required,
-        reboots=tuple(name for name in names if name in asking or needs_reboot([name])),
+        reboot=parse_reboot(output).required,
+        reboots=tuple(name for name in names if name in requesting_reboot or needs_reboot([name])),
         restarts=tuple(name for name in names if name in restarting or name in _SERVICES | _NETWORK),
     )
 
@@ -182,17 +196,22 @@ def _check_space(node: str, parts: Sections, updates: Iterable[Update]) -> None:
     kernel = int(parts.text("kernel") or 0) * 1024 if has_kernel else 0
     grows = _GROWS.search(parts.text("download"))
     growth = int(float(grows[1].replace(",", "")) * _UNITS[grows[2]]) if grows else 0
-    disks = [line.split() for line in parts.text("free").splitlines()[1:]]
-    needed = dict.fromkeys((mount for *_, mount in disks), 0)
-    for (*_, mount), more in zip(disks, (download, growth, kernel), strict=True):
-        needed[mount] += more
-    for *_, available, _, mount in disks:
-        if needed[mount] > (free := int(available) * 1024):
+    needed: Counter[str] = Counter()  # by mount point: the three directories may share a file system
+    free: dict[str, int] = {}
+    df_rows = parts.text("free").splitlines()[1:]
+    for row, size_bytes in zip(df_rows, (download, growth, kernel), strict=True):
+        *_, available_kib, _, mount = row.split()
+        needed[mount] += size_bytes
+        free[mount] = int(available_kib) * 1024
+    for mount, free_bytes in free.items():
+        if needed[mount] > free_bytes:
+            if mount == "/boot":
+                remedy = "remove old kernels with `apt-get autoremove --purge` or `dnf remove --oldinstallonly`"
+            else:
+                remedy = f"free up space on {node}, for example with `apt-get clean` or `dnf clean packages`"
             raise Refused(
-                f"{node}: the updates need {size(needed[mount])} in {mount}, which has {size(free)} free",
-                remedy="remove old kernels with `apt-get autoremove --purge` or `dnf remove --oldinstallonly`"
-                if mount == "/boot"
-                else f"free up space on {node}, for example with `apt-get clean` or `dnf clean packages`",
+                f"{node}: the updates need {size(needed[mount])} in {mount}, which has {size(free_bytes)} free",
+                remedy=remedy,
             )
 
 
@@ -204,20 +223,21 @@ class UpdateFacts(StepFacts, frozen=True, kw_only=True):
     auto: list[str] = []  # marked as automatically installed
     services: list[str] = []  # the services that use old files
     versions: list[str] = []  # `NAME=VERSION` of the installed packages
-    trace: str = "absent"  # the `JobStatus.state` of the step's command
+    job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the step's command
     fetched: bool = False  # that command succeeded
 
 
-def parse_installed_updates(answer: str, updates: Sequence[str]) -> UpdateFacts:
+def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
     """Parse the answer of `INSTALLED` for updates such as `curl=8.1`.
 
     New packages count as installed automatically, because they are only dependencies. dnf tracks that by itself.
     """
-    parts = sections(answer)
+    parts = sections(output)
     names = [update.partition("=")[0] for update in updates]
     packages = parse_installed(parts.text("packages"))
     reached = parts.text("reached").split()
-    automatic = {*parts.text("auto").split(), *(set(names) - set(packages))} if "auto" in parts else set()
+    new_packages = set(names) - set(packages)
+    automatic = new_packages.union(parts.text("auto").split()) if "auto" in parts else set()
     return UpdateFacts(
         missing=[name for name in names if name not in reached or not packages[name].whole],
         held=[name for name in names if name in packages and packages[name].held],
@@ -229,14 +249,13 @@ def parse_installed_updates(answer: str, updates: Sequence[str]) -> UpdateFacts:
 
 def no_longer_offered(output: str) -> list[str]:
     """Return the updates that a repository has replaced, from the output of apt or dnf."""
-    waiting = set(re.findall(r"^Package (\S+) available, but not installed", output, re.MULTILINE))
-    gone = [
-        f"{name}={version}"
-        for version, name in re.findall(r"^E: Version '(.+)' for '(.+)' was not", output, re.MULTILINE)
-    ]
-    return gone + [
-        name for name in _NO_MATCH.findall(output) if not any(name.startswith(f"{known}-") for known in waiting)
-    ]
+    apt_errors = re.findall(r"^E: Version '(.+)' for '(.+)' was not", output, re.MULTILINE)
+    gone = [f"{name}={version}" for version, name in apt_errors]
+    # dnf also reports "no match" for a new dependency, which it cannot upgrade because it is not installed yet.
+    not_installed = re.findall(r"^Package (\S+) available, but not installed", output, re.MULTILINE)
+    prefixes = tuple(f"{name}-" for name in not_installed)
+    gone += [package for package in _NO_MATCH.findall(output) if not package.startswith(prefixes)]
+    return gone
 
 
 def explain(output: str) -> str:
@@ -248,16 +267,20 @@ def explain(output: str) -> str:
     errors = [
         line for line in lines if line.startswith(("E: ", "dpkg: error", "Error", "Problem", "Transaction failed"))
     ]
-    said = [line.strip() for text in _FAILED.findall(output) for line in text.splitlines() if line.strip()]
-    return "; ".join([*said[-_SAID:], *errors] or lines[-1:]) or "the command failed without any output"
+    script_output = "\n".join(_FAILED.findall(output))
+    script_lines = [line.strip() for line in script_output.splitlines() if line.strip()]
+    relevant = script_lines[-_MAX_SCRIPT_LINES:] + errors
+    return "; ".join(relevant or lines[-1:]) or "the command failed without any output"
 
 
 # ---- apt ------------------------------------------------------------------------------------------------------------
 
 # Source of the format: apt-get 2.6 on Debian 12, seen. `RelStr` in apt's `pkgcache.cc` makes `LABEL:VERSION/SUITE`.
+#: `Inst NAME [OLD] (NEW ARCHIVES [ARCH])`
 _INSTALLS = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)", re.MULTILINE)
 #: Without `Inst`, the package was unpacked before, and dpkg was interrupted.
 _CONFIGURES = re.compile(r"^Conf (\S+) \((\S+) ", re.MULTILINE)
+#: A line of `--print-uris`: `'URI' NAME_VERSION_ARCH.deb SIZE`
 _FILE = re.compile(r"^'[^']*' ([^_ ]+)_[^_ ]+_(\w+)\.deb (\d+)", re.MULTILINE)
 #: Source: apt since 2.7 lists Ubuntu's phased updates separately.
 _KEPT = re.compile(
@@ -267,11 +290,11 @@ _KEPT = re.compile(
 #: The output of a maintainer script that failed.
 _FAILED = re.compile(r"^Setting up [^\n]*\n((?:(?!Setting up |dpkg: )[^\n]*\n)*)dpkg: error processing", re.MULTILINE)
 #: How many lines of that output are shown.
-_SAID = 4
+_MAX_SCRIPT_LINES = 4
 _SECURITY = re.compile(r"(^|, )Debian-Security:|-security(,|$)")
 
 
-def _parse_apt(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, ...]]:
+def _parse_apt(node: str, parts: Sections) -> _Simulation:
     _check_known(node, parts.text("absent").split())
     simulated = parts["simulated"][0]
     if simulated.words != ("0",):
@@ -282,53 +305,85 @@ def _parse_apt(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[st
         )
     sizes = {(name, arch): int(size) for name, arch, size in _FILE.findall(parts.text("download"))}
     updates = tuple(
-        Update(name, old, new, sizes.get((name.partition(":")[0], arch), 0), bool(_SECURITY.search(archives)))
+        Update(
+            name, old, new, size=sizes.get((name.partition(":")[0], arch), 0), security=bool(_SECURITY.search(archives))
+        )
         for name, old, new, archives, arch in _INSTALLS.findall(simulated.text)
     )
-    begun = tuple(
-        Update(name, version, version, 0, security=False)
+    unconfigured = tuple(
+        Update(name, old=version, new=version, size=0, security=False)
         for name, version in _CONFIGURES.findall(simulated.text)
         if not any(name == update.name for update in updates)
     )
-    return updates + begun, tuple(name for kept in _KEPT.findall(simulated.text) for name in kept.split())
+    kept_back = " ".join(_KEPT.findall(simulated.text)).split()
+    return _Simulation(updates + unconfigured, tuple(kept_back))
 
 
 # ---- dnf ------------------------------------------------------------------------------------------------------------
 
 # Source of the format: dnf 4.14 and 5.4, seen. In dnf 4, a long name has a line of its own. dnf 5 prints an epoch
 # of 0, and the sizes of installed packages; for the download it prints only the total.
+#: A heading of the transaction table, and its indented rows.
 _TABLE = re.compile(r"^(Installing|Upgrading)[\w ]*:\n((?: .*\n)*)", re.MULTILINE)
+#: ` NAME ARCH VERSION REPOSITORY SIZE UNIT`
 _ROW = re.compile(r"^ (\S+)\s+(\w+)\s+(?:0:)?(\S+)\s+\S+\s+([\d.]+) *([kKMG]?i?)B?$", re.MULTILINE)
 _DOWNLOAD = re.compile(r"Need to download ([\d.]+) ([KMG]i|)B")
 _NO_MATCH = re.compile(r"^No match for argument: (\S+)$", re.MULTILINE)
+#: An error and its indented details. Having nothing to upgrade is not an error.
 _ERROR = re.compile(
     r"^(?:Error:(?! *No packages marked)|Failed to resolve the transaction:\n)(.*(?:\n .*)*)", re.MULTILINE
 )
 
 
-def _parse_dnf(node: str, parts: Sections) -> tuple[tuple[Update, ...], tuple[str, ...]]:
-    said = parts["simulated"][0].text + "\n"
-    _check_known(node, [n for n in _NO_MATCH.findall(said) if f"Package {n} available, but not installed" not in said])
-    if failed := _ERROR.search(said):
+def _parse_dnf(node: str, parts: Sections) -> _Simulation:
+    output = parts["simulated"][0].text + "\n"
+    _check_known(
+        node,
+        [name for name in _NO_MATCH.findall(output) if f"Package {name} available, but not installed" not in output],
+    )
+    if failed := _ERROR.search(output):
         raise Refused(
             f"{node}: dnf cannot install the updates: {' '.join(failed[1].split())}",
             remedy=f"run `dnf upgrade --assumeno` on {node} to see why, or change --packages or --exclude",
         )
     installed = dict(line.split() for line in parts.text("installed").splitlines())
-    secure = set(parts.text("security").split())
-    rows = [(what, *row) for what, table in _TABLE.findall(said) for row in _ROW.findall(table)]
-    sizes = [float(number) * _UNITS[unit] for *_, number, unit in rows]
-    if download := _DOWNLOAD.search(said):
-        sizes = [float(download[1]) * _UNITS[download[2]] * (each + 1) / (sum(sizes) + len(sizes)) for each in sizes]
+    security_updates = set(parts.text("security").split())
+    rows = list(_dnf_rows(output))
     updates = tuple(
         Update(
-            name,
-            installed.get(name, "") if what == "Upgrading" else "",
-            version,
-            int(size_bytes),
-            f"{name}-{version}.{arch}" in secure,
+            name=row.name,
+            old=installed.get(row.name, "") if row.is_upgrade else "",
+            new=row.version,
+            size=int(size_bytes),
+            security=f"{row.name}-{row.version}.{row.arch}" in security_updates,
         )
-        for (what, name, arch, version, *_), size_bytes in zip(rows, sizes, strict=True)
+        for row, size_bytes in zip(rows, _download_sizes(rows, output), strict=True)
     )
-    taken = {update.name for update in updates}
-    return updates, tuple(sorted(set(parts.text("newer").split()) - taken))
+    kept_back = set(parts.text("newer").split()) - {update.name for update in updates}
+    return _Simulation(updates, tuple(sorted(kept_back)))
+
+
+class _DnfRow(NamedTuple):
+    """A package in dnf's transaction table."""
+
+    name: str
+    arch: str
+    version: str
+    size_bytes: float
+    is_upgrade: bool
+
+
+def _dnf_rows(output: str) -> Iterator[_DnfRow]:
+    for heading, table in _TABLE.findall(output):
+        for name, arch, version, number, unit in _ROW.findall(table):
+            yield _DnfRow(name, arch, version, float(number) * _UNITS[unit], is_upgrade=heading == "Upgrading")
+
+
+def _download_sizes(rows: Sequence[_DnfRow], output: str) -> list[float]:
+    """Return the download size of each row. dnf 5 only prints the total, which is split by installed size."""
+    total = _DOWNLOAD.search(output)
+    if not total:
+        return [row.size_bytes for row in rows]
+    total_bytes = float(total[1]) * _UNITS[total[2]]
+    weights = [row.size_bytes + 1 for row in rows]  # packages can be empty, and the sum must not be zero
+    return [total_bytes * weight / sum(weights) for weight in weights]

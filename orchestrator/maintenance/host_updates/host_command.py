@@ -44,8 +44,8 @@ class HostCommand:
 
 def has_version(actual: str, wanted: Version) -> bool:
     """Return whether a kubelet's version is the wanted one. A suffix such as `+k3s1` only counts if it is wanted."""
-    found = versions.parse(actual)
-    return found is not None and found == wanted and wanted.vendor in ("", found.vendor)
+    current = versions.parse(actual)
+    return current is not None and current == wanted and wanted.vendor in ("", current.vendor)
 
 
 def skew_findings(wanted: Version, changed: Sequence[Node], others: Iterable[Node]) -> Iterator[Finding]:
@@ -90,7 +90,8 @@ def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> 
     distribution = rancher.distribution(servers)
     if distribution is None or wanted.line < _ETCD_36_SINCE:
         return
-    oldest = min(filter(None, (versions.parse(status.version) for status in etcd.statuses)), default=SELF_REPAIRING)
+    member_versions = [versions.parse(status.version) for status in etcd.statuses]
+    oldest = min((version for version in member_versions if version), default=SELF_REPAIRING)
     if oldest < SELF_REPAIRING:
         text = f"etcd {oldest} may have a stale member list, which can break etcd 3.6; {SELF_REPAIRING} repairs it"
         remedy = f"first upgrade all servers to the latest patch release of {distribution.name} 1.33"

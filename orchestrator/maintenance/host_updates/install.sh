@@ -5,16 +5,16 @@
 . ./maintenance/packages/apt/changes.sh
 . ./maintenance/host_updates/os_family.sh
 # Source: Debian Policy 9.12 for the two files. apt runs Pre-Invoke just before dpkg changes the first package.
-NOTE='for name in $IN_USE; do
+MARK_REBOOT_REQUIRED='for name in $IN_USE; do
   touch /run/reboot-required
   grep -qsxF "$name" /run/reboot-required.pkgs || echo "$name" >> /run/reboot-required.pkgs
 done'
-change() {
+install_with_apt() {
   apt-get install -y -q --no-remove --fix-broken --allow-change-held-packages -o DPkg::Lock::Timeout=300 \
-    -o DPkg::Pre-Invoke::="$NOTE" -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@"
+    -o DPkg::Pre-Invoke::="$MARK_REBOOT_REQUIRED" -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@"
 }
 # The repository may have replaced a version since the download. In that case, install the downloaded file.
-fetched() {
+downloaded_file() {
   version=$(echo "${1#*=}" | sed 's/:/%3a/g') name=${1%%=*}
   set -- "$1" /var/cache/apt/archives/"${name%:*}_${version}"_*.deb
   if [ -f "$2" ]; then echo "$2"; else echo "$1"; fi
@@ -23,12 +23,14 @@ install_updates() {
   held=$1 auto=$2; export IN_USE="$3"; shift 3
   prepare_apt
   if [ "$(os_family)" = dnf ]; then
-    eval "$NOTE"
+    eval "$MARK_REBOOT_REQUIRED"
+    # An interrupted dnf can leave two versions of a package installed.
     for name in $(doubled); do case " $* " in *" $name="*) undouble "$name" || exit ;; esac; done
     upgrade_with_dnf "$@"; exit
   fi
   repair
-  change -s "$@" > /dev/null 2>&1 || set -- $(for item; do fetched "$item"; done)
-  patient change "$@" || exit
+  # If a simulation with these versions fails, use the downloaded files.
+  install_with_apt -s "$@" > /dev/null 2>&1 || set -- $(for item; do downloaded_file "$item"; done)
+  patient install_with_apt "$@" || exit
   [ -z "$auto" ] || apt-mark auto $auto > /dev/null
 }

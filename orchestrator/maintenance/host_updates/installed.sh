@@ -9,6 +9,7 @@ make_temp_dir
 family=$(os_family)
 wanted=" $* "
 tab=$(printf '\t')
+# Read lines of name, version and status, and print the names that have at least their version in `$wanted`.
 reached() {
   while IFS=$tab read -r name version _; do
     want=${wanted#* "$name"=}; want=${want%% *}
@@ -18,6 +19,7 @@ reached() {
 case $family in
   apt)
     newer() { dpkg --compare-versions "$1" gt "$2"; }
+    # As in apt's output, only packages of a foreign architecture keep the suffix `:ARCH`.
     native=$(dpkg --print-architecture)
     state=$(dpkg-query -W -f='${Package}:${Architecture}\t${Version}\t${Status}\n' $(for item; do echo "${item%%=*}"; done) \
       2> /dev/null | sed "s/^\([^:]*\):\(all\|$native\)$tab/\1$tab/")
@@ -28,6 +30,7 @@ case $family in
     # Source: rpm, `lib/tagexts.c`: EVR has an epoch of 0 if the package states that. dnf leaves it out.
     state=$(
       rpm -q --qf '%{NAME}\t%{EVR}\tinstall ok installed\n' $(for item; do echo "${item%%=*}"; done) | sed -n "s/${tab}0:/$tab/; /$tab/p"
+      # Report packages that are installed twice as half installed.
       doubled | sed "s/\$/${tab}0${tab}install ok half-installed/"
     )
     ;;

@@ -1,3 +1,4 @@
+# Print the processes that are changing packages or blocking a shutdown.
 . ./maintenance/host_updates/activity.sh
 set -u
 describe_activity

@@ -28,25 +28,28 @@ if TYPE_CHECKING:
 #: How long the API is usually down while a host that it depends on reboots.
 USUAL_DOWNTIME = "1-3 minutes"
 #: Limits that keep the confirmation on one screen: groups of nodes, and names in a list.
-_MAX_GROUPS, _MAX_NAMES = 6, 3
+_MAX_GROUPS = 6
+_MAX_NAMES = 3
 
 
 def document(work: HostWork) -> list[HostUpdatesShape]:
     """Return the hosts for the JSON document."""
-    return [
-        build(
-            HostUpdatesShape,
-            host,
-            node=target.name,
-            updates=[build(UpdateShape, u, old=u.old or None, size_bytes=u.size) for u in host.updates],
-            download_bytes=sum(update.size for update in host.updates),
-            drain=target.disturbed or target.name in work.replaced,
-            reboot=False if target.name in work.replaced else target.reboot,
-            replaced_by=work.replaced.get(target.name),
-        )
-        for target in work.targets
-        for host in [work.hosts[target.name]]
-    ]
+    return [_host_document(work, target) for target in work.targets]
+
+
+def _host_document(work: HostWork, target: HostTask) -> HostUpdatesShape:
+    host = work.hosts[target.name]
+    is_replaced = target.name in work.replaced
+    return build(
+        HostUpdatesShape,
+        host,
+        node=target.name,
+        updates=[build(UpdateShape, update, old=update.old or None, size_bytes=update.size) for update in host.updates],
+        download_bytes=sum(update.size for update in host.updates),
+        drain=target.needs_drain or is_replaced,
+        reboot=False if is_replaced else target.reboot,
+        replaced_by=work.replaced.get(target.name),
+    )
 
 
 def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> str:
@@ -58,9 +61,11 @@ def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> s
     for target in work.targets:
         if target.name in work.replaced:
             continue
-        key = (replace(work.hosts[target.name], system=""), target.disturbed, target.reboot)
+        key = (replace(work.hosts[target.name], system=""), target.needs_drain, target.reboot)
         groups.setdefault(key, []).append(target)
-    lines = [line for targets in groups.values() for line in _host(work.hosts[targets[0].name], targets)]
+    lines = []
+    for targets in groups.values():
+        lines += _host_details(work.hosts[targets[0].name], targets)
     lines += [f"{old}: replace with {new}" for old, new in work.replaced.items()]
     return "\n".join([*lines, *_downtime(work, last_durations_s)])
 
@@ -86,12 +91,7 @@ def confirmation(
     todo = in_order(target for target in work.targets if not target.idle)
     verb = {"reboot": "Reboot", "os-upgrade": "Update the OS on"}.get(options.kind, "Run a command on")
     lines = [f"{verb} {count(len(todo), 'node')} of {cluster} ({estimate})"]
-    alike = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
-    groups = [(what, [target.name for target in same]) for (_, what), same in alike]
-    for number, (what, nodes) in enumerate(groups[:_MAX_GROUPS], start=1):
-        lines.append(f"  {number}. {names(nodes, _MAX_NAMES)}: {what}")
-    if more := sum(len(nodes) for _, nodes in groups[_MAX_GROUPS:]):
-        lines.append(f"  ... and {count(more, 'more node')} (-v shows them)")
+    lines += _numbered_groups(work, todo)
     if idle := [target.name for target in work.targets if target.idle]:
         lines.append(f"Nothing to do on {names(idle, _MAX_NAMES)}.")
     lines += _pace(todo, options, prepared.strategy)
@@ -102,14 +102,27 @@ def confirmation(
     lines += _downtime(work, last_durations_s) or _other_downtime(prepared)
     if any(target.updates for target in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
-    accepted = _checks(prepared, Severity.ERROR)
+    accepted = _check_names(prepared, Severity.ERROR)
     if options.flags.despite:
         accepted.append(AT_RISK)
     if accepted:
         lines.append(f"Accepted: {', '.join(accepted)}")
-    if warnings := _checks(prepared, Severity.WARNING):
+    if warnings := _check_names(prepared, Severity.WARNING):
         lines.append(f"Warnings: {names(warnings)} (see above)")
     return "\n".join(lines)
+
+
+def _numbered_groups(work: HostWork, todo: Sequence[HostTask]) -> list[str]:
+    """List the nodes in order. Consecutive nodes with the same role and the same work share a line."""
+    consecutive = groupby(todo, key=lambda target: (target.control_plane, _summary(work, target)))
+    groups = [list(targets) for _, targets in consecutive]
+    lines = []
+    for number, targets in enumerate(groups[:_MAX_GROUPS], start=1):
+        nodes = names([target.name for target in targets], _MAX_NAMES)
+        lines.append(f"  {number}. {nodes}: {_summary(work, targets[0])}")
+    if omitted := sum(len(targets) for targets in groups[_MAX_GROUPS:]):
+        lines.append(f"  ... and {count(omitted, 'more node')} (-v shows them)")
+    return lines
 
 
 def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> str:
@@ -127,8 +140,12 @@ def result(work: HostWork, rebooted: Collection[str], took_s: float | None) -> s
         if target.name in rebooted:
             done.append("rebooted")
         lines.append(f"node/{target.name} {', '.join(done) or 'unchanged'}")
-    verb = "Updated" if work.replaced or any(target.updates for target in todo) else "Rebooted"
-    verb = "Ran the command on" if any(target.command for target in todo) else verb
+    if any(target.command for target in todo):
+        verb = "Ran the command on"
+    elif work.replaced or any(target.updates for target in todo):
+        verb = "Updated"
+    else:
+        verb = "Rebooted"
     duration = "" if took_s is None else f" in {elapsed(took_s)}"
     lines.append(f"{verb} {count(len(todo), 'node')}{duration}. The health checks passed.")
     return "\n".join(lines)
@@ -149,13 +166,13 @@ def _other_downtime(prepared: PreparedMaintenance) -> list[str]:
     control_planes = prepared.plan.control_planes
     if len(control_planes) < 3 and any(target.command and target.control_plane for target in prepared.work.targets):
         return [f"The API may be down if the command restarts Kubernetes on {names(control_planes)}."]
-    stopping = [target for target in prepared.work.targets if target.command or target.reboot is not False]
-    reboots = any(target.control_plane and target.reboot is not False for target in stopping)
+    stopping = [target for target in prepared.work.targets if target.command or target.may_reboot]
+    reboots = any(target.control_plane and target.may_reboot for target in stopping)
     notes = api_address.describe(prepared.api_address, [target.name for target in stopping], reboots=reboots)
     return [line for note in notes for line in wrapped(note, 2)] or ["No API downtime is expected."]
 
 
-def _checks(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
+def _check_names(prepared: PreparedMaintenance, severity: Severity) -> list[str]:
     return list(dict.fromkeys(finding.check for finding in prepared.findings if finding.severity is severity))
 
 
@@ -186,7 +203,7 @@ def _downtime(work: HostWork, last_durations_s: Mapping[tuple[str, str], float])
     return lines
 
 
-def _host(host: HostUpdates, targets: list[HostTask]) -> list[str]:
+def _host_details(host: HostUpdates, targets: list[HostTask]) -> list[str]:
     what = _effect(host, targets[0])
     if host.updates:
         download = size(sum(update.size for update in host.updates))
@@ -212,20 +229,21 @@ def _summary(work: HostWork, target: HostTask) -> str:
     """Describe the work on one node in a few words."""
     if target.name in work.replaced:
         return "replace with a new machine"
-    effect = _effect(work.hosts[target.name], target, causes=1)
+    effect = _effect(work.hosts[target.name], target, max_causes=1)
     return f"{count(len(target.updates), 'package')}; {effect}" if target.updates else effect
 
 
-def _effect(host: HostUpdates, target: HostTask, causes: int = _MAX_NAMES) -> str:
-    """Say whether the node is drained and rebooted, with up to `causes` packages that require it."""
+def _effect(host: HostUpdates, target: HostTask, max_causes: int = _MAX_NAMES) -> str:
+    """Say whether the node is drained and rebooted, with up to `max_causes` packages that require it."""
     if target.idle:
         return "nothing to do"
     if target.command:
         return "drain, run" + {True: ", reboot", None: ", reboot if required", False: ""}[target.reboot]
     if target.reboot:
-        why = f" (for {names(host.reboots, causes)})" if host.reboots else " (already pending)" if host.reboot else ""
-        return f"drain, reboot{why}"
+        if host.reboots:
+            return f"drain, reboot (for {names(host.reboots, max_causes)})"
+        return "drain, reboot (already pending)" if host.reboot else "drain, reboot"
     if host.restarts:
         reboot = "no reboot" if target.reboot is False else "reboot if required"
-        return f"drain (for {names(host.restarts, causes)}), {reboot}"
+        return f"drain (for {names(host.restarts, max_causes)}), {reboot}"
     return "no drain, no reboot" if target.reboot is False else "drain and reboot only if required"

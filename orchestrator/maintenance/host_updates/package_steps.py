@@ -21,12 +21,12 @@ from orchestrator.maintenance.host_updates.facts import (
     HostUpdates,
     UpdateFacts,
     UpdateSelection,
-    ask_for,
     explain,
     needs_reboot,
     no_longer_offered,
     parse_installed_updates,
     parse_updates,
+    query_arguments,
 )
 from orchestrator.maintenance.packages.steps import job_status, run_installation, run_job
 from orchestrator.maintenance.poll import poll_until_clear
@@ -38,13 +38,13 @@ INSTALL = script(__file__, "install_updates.sh")
 #: Like `INSTALL`, but downloads the packages first.
 FETCH_AND_INSTALL = script(__file__, "fetch_and_install.sh")
 #: How many packages a message lists.
-_NAMED = 5
+_MAX_NAMES = 5
 STILL_INSTALLING = "an earlier installation is still running"
 
 
 def read_updates(reader: ClusterReader, node: str, selection: UpdateSelection) -> HostUpdates:
     """Ask a node's host what it would install. Raise an error if it cannot install that."""
-    return parse_updates(node, reader.ask(node, UPDATES, *ask_for(selection)))
+    return parse_updates(node, reader.ask(node, UPDATES, *query_arguments(selection)))
 
 
 class UpdatesParams(StepParams, frozen=True):
@@ -63,21 +63,23 @@ class FetchUpdates(Converge):
         """The packages to download."""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
-        return _state(reader, step)
+        return _read_facts(reader, step)
 
     def decide(self, facts: UpdateFacts, step: Step[Params], history: History) -> Decision:
         if not facts.missing:
             return Done("already installed")
-        return Done("downloaded") if facts.fetched else Needed(f"to download: {names(facts.missing, _NAMED)}")
+        return Done("downloaded") if facts.fetched else Needed(f"to download: {names(facts.missing, _MAX_NAMES)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
-        if _waited_for_earlier(writer, step, facts, run, "an earlier download is still running"):
+        if _wait_for_earlier_job(writer, step, facts, run, "an earlier download is still running"):
             facts = self.probe(writer, step)
             if isinstance(self.decide(facts, step, History()), Done):
                 return
         run.guard()
-        done = run_job(writer, step, invocation(FETCH, updates=_missing(step, facts)), run)
-        _check(step, done, f"check that {step.node} can reach its package repositories and has free disk space")
+        done = run_job(writer, step, invocation(FETCH, updates=_missing_updates(step, facts)), run)
+        _raise_if_failed(
+            step, done, f"check that {step.node} can reach its package repositories and has free disk space"
+        )
 
 
 class InstallUpdates(Converge):
@@ -94,27 +96,27 @@ class InstallUpdates(Converge):
         self._shell = shell
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
-        return _state(reader, step)
+        return _read_facts(reader, step)
 
     def decide(self, facts: UpdateFacts, step: Step[Params], history: History) -> Decision:
         """Done when the packages have these versions or newer ones, and are held and marked as before."""
-        if facts.trace == "running":
+        if facts.job_state == "running":
             return Needed(STILL_INSTALLING)
         if facts.missing:
-            return Needed(f"to install: {names(facts.missing, _NAMED)}")
+            return Needed(f"to install: {names(facts.missing, _MAX_NAMES)}")
         before = recorded(history, step.id, UpdateFacts) or facts
         if lost := sorted(set(before.held) - set(facts.held)):
-            return Needed(f"no longer held: {names(lost, _NAMED)}")
+            return Needed(f"no longer held: {names(lost, _MAX_NAMES)}")
         if lost := sorted(set(before.auto) - set(facts.auto)):
-            return Needed(f"no longer marked as automatically installed: {names(lost, _NAMED)}")
+            return Needed(f"no longer marked as automatically installed: {names(lost, _MAX_NAMES)}")
         if not facts.services or needs_reboot(update.partition("=")[0] for update in step.params.updates):
             return Done("installed")
-        return Done(f"installed; these services use old files until they restart: {names(facts.services, _NAMED)}")
+        return Done(f"installed; these services use old files until they restart: {names(facts.services, _MAX_NAMES)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         """Install only what is missing, so that no package is downgraded."""
         before = run.first_facts(facts)
-        if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
+        if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
             if isinstance(self.decide(facts, step, History({step.id: msgspec.to_builtins(before)})), Done):
                 return
@@ -124,12 +126,12 @@ class InstallUpdates(Converge):
             held=" ".join(before.held),
             auto=" ".join(before.auto),
             in_use=" ".join(in_use),
-            updates=_missing(step, facts),
+            updates=_missing_updates(step, facts),
         )
-        wait_for_quorum_without(writer, step, facts.trace, run)
+        wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
-        done = run_installation(writer, step, argv, facts.trace, run)
-        _check(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
+        done = run_installation(writer, step, argv, facts.job_state, run)
+        _raise_if_failed(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
 
 
 class UpdateMachine(Converge):
@@ -152,19 +154,19 @@ class UpdateMachine(Converge):
         self._install = InstallUpdates(tools, FETCH_AND_INSTALL)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        found = read_updates(reader, step.node, UpdateSelection(step.params.packages, step.params.exclude))
-        updates = [f"{update.name}={update.new}" for update in found.updates]
+        pending = read_updates(reader, step.node, UpdateSelection(step.params.packages, step.params.exclude))
+        updates = [f"{update.name}={update.new}" for update in pending.updates]
         if not updates:
-            return self.Facts(trace=job_status(reader, step).state)
-        return self.Facts(**msgspec.structs.asdict(_state(reader, _installation(step, updates))), updates=updates)
+            return self.Facts(job_state=job_status(reader, step).state)
+        return self.Facts(**msgspec.structs.asdict(_read_facts(reader, _installation(step, updates))), updates=updates)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.trace == "running":
+        if facts.job_state == "running":
             return Needed(STILL_INSTALLING)
-        return Needed(f"to install: {names(facts.updates, _NAMED)}") if facts.updates else Done("up to date")
+        return Needed(f"to install: {names(facts.updates, _MAX_NAMES)}") if facts.updates else Done("up to date")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if _waited_for_earlier(writer, step, facts, run, STILL_INSTALLING):
+        if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
             facts = self.probe(writer, step)
         if facts.updates:
             install = _installation(step, facts.updates)
@@ -175,18 +177,20 @@ def _installation(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdate
     return replace(step, params=InstallUpdates.Params(plan=step.params.plan, updates=tuple(updates)))
 
 
-def _state(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
+def _read_facts(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
     facts = parse_installed_updates(reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates)
     job = job_status(reader, step)
-    return msgspec.structs.replace(facts, trace=job.state, fetched=job.succeeded)
+    return msgspec.structs.replace(facts, job_state=job.state, fetched=job.succeeded)
 
 
-def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: UpdateFacts, run: StepContext, why: str) -> bool:
+def _wait_for_earlier_job(
+    writer: ClusterWriter, step: Step[Any], facts: UpdateFacts, run: StepContext, why: str
+) -> bool:
     """Wait for the step's command if it outlived its run. Return whether it did.
 
     The command cannot be reattached: its arguments are the packages that were missing then, and fewer may be now.
     """
-    if facts.trace != "running":
+    if facts.job_state != "running":
         return False
     poll_until_clear(
         run, lambda: why if job_status(writer, step).state == "running" else "", step.timeout_s or math.inf
@@ -194,16 +198,16 @@ def _waited_for_earlier(writer: ClusterWriter, step: Step[Any], facts: UpdateFac
     return True
 
 
-def _missing(step: Step[Any], facts: UpdateFacts) -> list[str]:
+def _missing_updates(step: Step[Any], facts: UpdateFacts) -> list[str]:
     return [update for update in step.params.updates if update.partition("=")[0] in facts.missing]
 
 
-def _check(step: Step[Any], done: Completed, remedy: str) -> None:
+def _raise_if_failed(step: Step[Any], done: Completed, remedy: str) -> None:
     """Raise an error if the command failed, or if a repository has replaced a version since the run was planned."""
     output = (done.stdout + b"\n" + done.stderr).decode(errors="replace")
     if gone := no_longer_offered(output):
         raise CommandFailed(
-            f"{step.node}: the repository no longer offers {names(gone, _NAMED)}",
+            f"{step.node}: the repository no longer offers {names(gone, _MAX_NAMES)}",
             remedy="undo this run, then start a new one to get the current versions",
         )
     if done.rc:

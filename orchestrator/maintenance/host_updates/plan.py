@@ -27,7 +27,7 @@ from orchestrator.maintenance.host_updates.options import RebootPolicy
 from orchestrator.maintenance.host_updates.package_steps import FetchUpdates, InstallUpdates, UpdateMachine
 from orchestrator.maintenance.host_updates.readiness import TRANSIENT
 from orchestrator.maintenance.host_updates.reboot_steps import CheckReboot, Reboot
-from orchestrator.maintenance.node_membership.add.plan import place_of
+from orchestrator.maintenance.node_membership.add.plan import connection_params
 from orchestrator.maintenance.node_membership.replace.plan import replace_batch
 from orchestrator.maintenance.rolling.plan import GATE_S, PATCH_S, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
@@ -65,7 +65,12 @@ class HostTask:
         return not self.updates and self.command is None and self.reboot is False
 
     @property
-    def disturbed(self) -> bool:
+    def may_reboot(self) -> bool:
+        """Whether the host reboots, or might once its updates are installed."""
+        return self.reboot is not False
+
+    @property
+    def needs_drain(self) -> bool:
         """Whether the work would disrupt pods, so that the node must be drained."""
         return self.restarts or bool(self.reboot)
 
@@ -100,18 +105,19 @@ def system(
     steps = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
     todo = [host for host in hosts if not host.idle]
     order = in_order(todo)
-    first, others = order[: options.canary], order[options.canary :]
+    canaries = order[: options.canary]
+    others = order[options.canary :]
     last = order[-1].name if order else ""
-    download(steps, [host for host in todo if host.control_plane or not new], first or others)
-    maintain(steps, first, last, new)
-    if first and others and options.soak_s:
-        replaced = {one.old: one.new.name for one in new.replacements} if new else {}
-        soaks = ([steps.soak(replaced.get(host.name, host.name), replaces=host.name)] for host in first)
+    download(steps, [host for host in todo if not _is_replaced(host, new)], canaries or others)
+    maintain(steps, canaries, last, new)
+    if canaries and others and options.soak_s:
+        replaced = {replacement.old: replacement.new.name for replacement in new.replacements} if new else {}
+        soaks = ([steps.soak(replaced.get(host.name, host.name), replaces=host.name)] for host in canaries)
         steps.build.wave(*soaks)
     maintain(steps, others, last, new)
-    what = order[0].name if len(order) == 1 else f"{len(order)} nodes"
+    subject = order[0].name if len(order) == 1 else f"{len(order)} nodes"
     verb = "run a command on" if options.hosts.command else options.kind
-    return steps.build.plan(options.kind, f"{verb} {what}" if order else options.kind)
+    return steps.build.plan(options.kind, f"{verb} {subject}" if order else options.kind)
 
 
 def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
@@ -120,20 +126,26 @@ def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
     If a command upgrades Kubernetes, the control plane comes first: no kubelet may be newer than an API server.
     """
 
-    def place(host: HostTask) -> tuple[bool, bool]:
+    def sort_key(host: HostTask) -> tuple[bool, bool]:
         upgrades = host.command is not None and host.command.kubelet_version is not None
-        return (not host.control_plane if upgrades else host.control_plane), host.etcd_leader
+        goes_late = not host.control_plane if upgrades else host.control_plane
+        return goes_late, host.etcd_leader
 
-    return sorted(hosts, key=place)
+    return sorted(hosts, key=sort_key)
 
 
 def download(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
     """Bring all packages and files to the hosts while they are in service. The first nodes of `order` install, too."""
-    first = () if steps.options.hooks.before else _next(steps, order)
-    if any(host.updates or host.command for host in hosts):
-        steps.build.wave(
-            *((*fetch(steps, host), *(install_in_service(steps, host) if host in first else ())) for host in hosts)
-        )
+    if not any(host.updates or host.command for host in hosts):
+        return
+    first_batch = () if steps.options.hooks.before else _next_batch(steps, order)
+
+    def lane(host: HostTask) -> Iterator[Step[Any]]:
+        yield from fetch(steps, host)
+        if host in first_batch:
+            yield from install_in_service(steps, host)
+
+    steps.build.wave(*(lane(host) for host in hosts))
 
 
 def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "", new: NewWorkers | None = None) -> None:
@@ -143,28 +155,38 @@ def maintain(steps: MaintenanceSteps, hosts: Sequence[HostTask], last: str = "",
     service they wait, because etcd may need all of the other members. They also wait for their hook, and for the
     first batch, so that a bad update reaches no other node.
     """
-    done, size = 0, steps.options.max_unavailable
-    while group := _next(steps, hosts[done : done + size]):
-        done += len(group)
-        if new and not group[0].control_plane:
-            batch = [one for host in group for one in new.replacements if one.old == host.name]
-            replace_batch(steps, batch, new.machines, new.request, partial(_update_machine, steps, new))
+    remaining = hosts
+    is_first = True
+    while batch := _next_batch(steps, remaining):
+        remaining = remaining[len(batch) :]
+        if new and not batch[0].control_plane:
+            by_old_name = {replacement.old: replacement for replacement in new.replacements}
+            replacements = [by_old_name[host.name] for host in batch]
+            replace_batch(steps, replacements, new.machines, new.request, partial(_update_machine, steps, new))
         else:
-            is_first = done == len(group)
-            waits = is_first or group[0].control_plane or steps.options.hooks.before
-            following = () if waits else _next(steps, hosts[done : done + size])
-            nodes = (_node(steps, host, last) for host in group)
-            steps.build.wave(*nodes, *(install_in_service(steps, host) for host in following))
-    if updated := [host.name for host in hosts if host.command or (host.updates and (host.control_plane or not new))]:
-        steps.build.wave(*([steps.build.step(node, TidyHost.Params(), PATCH_S)] for node in updated))
+            lanes = [_node_steps(steps, host, last) for host in batch]
+            next_batch_waits = is_first or batch[0].control_plane or steps.options.hooks.before
+            if not next_batch_waits:
+                lanes += [install_in_service(steps, host) for host in _next_batch(steps, remaining)]
+            steps.build.wave(*lanes)
+        is_first = False
+
+    to_tidy = [host for host in hosts if host.command or (host.updates and not _is_replaced(host, new))]
+    if to_tidy:
+        steps.build.wave(*([steps.build.step(host.name, TidyHost.Params(), PATCH_S)] for host in to_tidy))
 
 
-def _next(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
+def _is_replaced(host: HostTask, new: NewWorkers | None) -> bool:
+    return new is not None and not host.control_plane
+
+
+def _next_batch(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
     """Return the next batch: the nodes that are out of service together."""
-    return list(takewhile(lambda host: not host.control_plane, hosts[: steps.options.max_unavailable])) or hosts[:1]
+    leading_workers = list(takewhile(lambda host: not host.control_plane, hosts[: steps.options.max_unavailable]))
+    return leading_workers or hosts[:1]  # a control plane node is a batch of its own
 
 
-def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
+def _node_steps(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[Any]]:
     """Install the downloaded updates, and reboot. A node is only drained if its pods would be disrupted."""
     node = host.name
     yield steps.baseline(node)
@@ -173,22 +195,22 @@ def _node(steps: MaintenanceSteps, host: HostTask, last: str) -> Iterator[Step[A
     yield from steps.begin_node(node)
     yield from install_in_service(steps, host)
     settled = steps.gate(node, "settled", *steps.pod_checks(node, last=node == last))
-    if host.disturbed:
+    if host.needs_drain:
         yield from _out_of_service(steps, host, last)
         yield from steps.end_node(node, settled)
         return
-    check = steps.build.latest(node, CheckReboot.Params)
+    reboot_check = steps.build.latest(node, CheckReboot.Params)
     # A node that rebooted has already passed its health checks.
-    updated = steps.gate(node, "updated", *steps.node_checks(node), unless=check)
-    if check:
-        yield from (_only_if(check, step) for step in _out_of_service(steps, host, last))
-        yield from steps.end_node(node, _only_if(check, settled), updated)
+    updated = steps.gate(node, "updated", *steps.node_checks(node), unless=reboot_check)
+    if reboot_check:
+        yield from (_only_if(reboot_check, step) for step in _out_of_service(steps, host, last))
+        yield from steps.end_node(node, _only_if(reboot_check, settled), updated)
     else:
         yield from steps.end_node(node, updated, disrupted=False)
 
 
-def _only_if(check: str, step: Step[Any]) -> Step[Any]:
-    return replace(step, params=msgspec.structs.replace(step.params, only_if=check))
+def _only_if(reboot_check: str, step: Step[Any]) -> Step[Any]:
+    return replace(step, params=msgspec.structs.replace(step.params, only_if=reboot_check))
 
 
 def _out_of_service(steps: MaintenanceSteps, host: HostTask, last: str) -> list[Step[Any]]:
@@ -242,7 +264,8 @@ def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step
 
 def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
-    node, build = host.name, steps.build
+    node = host.name
+    build = steps.build
     if host.updates and not build.latest(node, InstallUpdates.Params):
         control_planes = steps.control_planes if host.restarts else ()
         yield build.step(node, InstallUpdates.Params(updates=host.updates, control_planes=control_planes), INSTALL_S)
@@ -252,7 +275,7 @@ def install(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
 
 def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Reboot a host, if it has to."""
-    if host.reboot is not False:
+    if host.may_reboot:
         params = Reboot.Params(
             control_planes=steps.control_planes,
             accept=tuple(name for name in steps.options.accept if name in TRANSIENT),
@@ -263,14 +286,18 @@ def reboot(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
 
 def _update_machine(steps: MaintenanceSteps, new: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
     """Update a machine before it joins, and reboot it if it then needs that."""
-    build, place, selection = steps.build, place_of(machine), new.selection
-    params = UpdateMachine.Params(packages=selection.packages, exclude=selection.exclude, **place)
+    build = steps.build
+    connection = connection_params(machine)
+    selection = new.selection
+    params = UpdateMachine.Params(packages=selection.packages, exclude=selection.exclude, **connection)
     yield build.step(machine.name, params, FETCH_S + INSTALL_S)
     if new.reboots:
-        check = build.step(machine.name, CheckReboot.Params(**place), PATCH_S)
-        yield check
+        reboot_check = build.step(machine.name, CheckReboot.Params(**connection), PATCH_S)
+        yield reboot_check
         yield build.step(
-            machine.name, Reboot.Params(bare=True, only_if=check.id, **place), steps.options.reboot_timeout_s
+            machine.name,
+            Reboot.Params(bare=True, only_if=reboot_check.id, **connection),
+            steps.options.reboot_timeout_s,
         )
 
 
@@ -282,12 +309,12 @@ def undo_command(run: str, plan: Plan, history: History) -> Plan:
     begun = {step.node for step in plan.steps() if step.id in history}
     preparations: dict[str, Step[Any]] = {step.node: step for step in plan.steps_of(RunPreparation.Params)}
     # Until a node's command starts, it is the preparation that may still be running.
-    commands = [
-        step if step.id in history else preparations.get(step.node, step)
-        for step in plan.steps_of(RunHostCommand.Params)
-        if step.node in begun
-    ]
-    if commands:
-        removals = ((step.node, RemoveCommandFiles.Params(plan=step.params.plan, step=step.id)) for step in commands)
-        build.wave(*([build.step(node, params, PATCH_S)] for node, params in removals))
+    lanes = []
+    for command in plan.steps_of(RunHostCommand.Params):
+        if command.node in begun:
+            job = command if command.id in history else preparations.get(command.node, command)
+            removal = RemoveCommandFiles.Params(plan=job.params.plan, step=job.id)
+            lanes.append([build.step(job.node, removal, PATCH_S)])
+    if lanes:
+        build.wave(*lanes)
     return build.plan(undone.kind, undone.title)

@@ -37,11 +37,11 @@ _RUNTIMES: Mapping[str, frozenset[str]] = {
 }
 #: State of a unit that does not start at boot -> the systemctl verb that fixes it. Source: systemctl(1), `is-enabled`:
 #: static units have no `[Install]` section and are started by others. Generators enable units at runtime, on each boot.
-_START = {"disabled": "enable", "masked": "unmask"}
+_ENABLE_VERBS = {"disabled": "enable", "masked": "unmask"}
 #: D-Bus starts a service with a bus name on demand.
 _STARTED_BY = ("WantedBy", "RequiredBy", "TriggeredBy", "BusName")
 #: How many packages a finding lists.
-_NAMED = 5
+_MAX_NAMES = 5
 #: Workloads that drain and reboot nodes by themselves. Flatcar's agents wait for their operator.
 _REBOOT_DAEMONS = re.compile("kured|system-upgrade-controller|flatcar-linux-update-operator")
 #: org.freedesktop.login1(5), `ListInhibitors`, as busctl prints it. Since systemd 257, root waits for `block`, too.
@@ -50,39 +50,59 @@ _INHIBITOR = re.compile(r'"([^"]*)" "([^"]*)" "([^"]*)" "block" \d+ (\d+)')
 _RECENT_S = 600.0
 
 
-def host_findings(node: Node, answer: str, *, reboots: bool) -> Iterator[Finding]:
+def host_findings(node: Node, output: str, *, reboots: bool) -> Iterator[Finding]:
     """Parse the output of `READINESS`. Boot problems are only warnings if the run does not reboot the host."""
-    parts = sections(answer)
-    for finding in _boot(node, parts):
+    parts = sections(output)
+    for finding in _boot_problems(node, parts):
         warning = finding.severity is Severity.ERROR and not reboots
         yield replace(finding, severity=Severity.WARNING) if warning else finding
     if reboots and "openrc" in parts:
-        drain, uncordon = suggest.orchestrator("drain", node.name), suggest.orchestrator("uncordon", node.name)
+        drain = suggest.orchestrator("drain", node.name)
+        uncordon = suggest.orchestrator("uncordon", node.name)
         remedy = f"run `{drain}`, reboot the host manually, then run `{uncordon}`"
         text = "the host uses OpenRC, but reboots require systemd"
         yield Finding("NoSystemd", Severity.FORBIDDEN, node.name, text, remedy)
-    yield from (f for f in other_activity(node.name, parts) if reboots or f.check != "ShutdownBlocked")
+    for finding in other_activity(node.name, parts):
+        if reboots or finding.check != "ShutdownBlocked":
+            yield finding
 
 
 # ---- the next boot --------------------------------------------------------------------------------------------------
 
 
-def _boot(node: Node, parts: Sections) -> Iterator[Finding]:
+def _boot_problems(node: Node, parts: Sections) -> Iterator[Finding]:
     """Find what runs now but would not run after a reboot."""
     yield from _not_enabled(node, parts)
-    arguments = parts.text("kubelet").splitlines()
+    yield from _returning_swap(node, parts)
+    yield from _changing_hostname(node, parts)
+    yield from _mount_problems(node, parts)
+    yield from _configuration_problems(node, parts)
+    yield from _unfinished_packages(node, parts)
+
+
+def _returning_swap(node: Node, parts: Sections) -> Iterator[Finding]:
+    kubelet_args = parts.text("kubelet").splitlines()
     settings = load_document(parts["settings"][0].text if "settings" in parts else "")
-    accepts_swap = settings.get("failSwapOn") is False or "--fail-swap-on=false" in arguments
-    if (swap := parts.text("swap").splitlines()) and arguments and not accepts_swap:
+    accepts_swap = settings.get("failSwapOn") is False or "--fail-swap-on=false" in kubelet_args
+    swap = parts.text("swap").splitlines()
+    if swap and kubelet_args and not accepts_swap:
         text = f"a reboot turns swap back on, and this kubelet does not start with swap: {', '.join(swap)}"
         yield Finding("SwapReturns", Severity.ERROR, node.name, text, "systemctl mask swap.target")
+
+
+def _changing_hostname(node: Node, parts: Sections) -> Iterator[Finding]:
+    kubelet_args = parts.text("kubelet").splitlines()
     name = parts.text("hostname").lower()
-    overridden = any(argument.startswith("--hostname-override") for argument in arguments)
-    follows_host = (arguments and not overridden) or parts.text("named").lower() == node.name
+    overridden = any(argument.startswith("--hostname-override") for argument in kubelet_args)
+    # The section `named` has the current hostname if k3s or RKE2 uses it as the node name.
+    is_named_after_host = (kubelet_args and not overridden) or parts.text("named").lower() == node.name
     # A host without a static hostname gets one from the network.
-    if name and follows_host and name != node.name and not name.startswith("localhost"):
+    if name and is_named_after_host and name != node.name and not name.startswith("localhost"):
         text = f"a reboot changes the hostname to {name}, so the kubelet would register as a different node"
         yield Finding("Hostname", Severity.ERROR, node.name, text, f"hostnamectl set-hostname {node.name}")
+
+
+def _mount_problems(node: Node, parts: Sections) -> Iterator[Finding]:
     for mount in parts.text("mounts").splitlines():
         text = f"{mount} was mounted manually, so its data would be missing after a reboot"
         remedy = f"findmnt -n -o UUID,TARGET,FSTYPE {mount} | sed 's/^/UUID=/; s/$/ defaults 0 2/' >> /etc/fstab"
@@ -93,17 +113,26 @@ def _boot(node: Node, parts: Sections) -> Iterator[Finding]:
         yield Finding(
             "FstabDevice", Severity.ERROR, node.name, text, f"sed -i '\\|^{device}[[:space:]]|s/^/#/' /etc/fstab"
         )
+
+
+def _configuration_problems(node: Node, parts: Sections) -> Iterator[Finding]:
     for line in parts.text("broken").splitlines():
         text, _, remedy = line.partition("\t")
         yield Finding("WouldNotStart", Severity.ERROR, node.name, text, remedy)
     for line in parts.text("temporary").splitlines():
         text, _, remedy = line.partition("\t")
         yield Finding("UntilBoot", Severity.WARNING, node.name, f"{text} after a reboot", remedy)
+
+
+def _unfinished_packages(node: Node, parts: Sections) -> Iterator[Finding]:
     # Source: dpkg, `audit`: each package is on an indented line, followed by its description.
     unfinished = re.findall(r"^ (\S+)", parts["unfinished"][0].text, re.MULTILINE) if "unfinished" in parts else []
-    repair = "dpkg --configure -a && apt-get --fix-broken install" if unfinished else "dnf remove --duplicates"
-    if unfinished := unfinished or parts.text("doubled").split():
-        text = f"the installation of {names(unfinished, _NAMED)} was interrupted or failed"
+    repair = "dpkg --configure -a && apt-get --fix-broken install"
+    if not unfinished:  # an interrupted dnf leaves two versions of a package installed
+        unfinished = parts.text("doubled").split()
+        repair = "dnf remove --duplicates"
+    if unfinished:
+        text = f"the installation of {names(unfinished, _MAX_NAMES)} was interrupted or failed"
         yield Finding("UnfinishedPackages", Severity.ERROR, node.name, text, repair)
 
 
@@ -113,10 +142,10 @@ def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
     if "-k3s" not in node.container_runtime:  # k3s and RKE2 start their own build of containerd
         needed |= _RUNTIMES.get(node.container_runtime.partition("://")[0], frozenset())
     for name, state in _not_started(parts.text("services")):
-        if name in needed or state in _START:
+        if name in needed or state in _ENABLE_VERBS:
             text = f"{name} is running, but would not start after a reboot: its unit is {state}"
             severity = Severity.ERROR if name in needed else Severity.WARNING
-            remedy = f"systemctl {_START.get(state, 'add-wants multi-user.target')} {name}"
+            remedy = f"systemctl {_ENABLE_VERBS.get(state, 'add-wants multi-user.target')} {name}"
             yield Finding("NotEnabled", severity, node.name, text, remedy)
 
 
@@ -124,7 +153,8 @@ def _not_started(text: str) -> Iterator[tuple[str, str]]:
     """Return the running services that nothing starts at boot, and the states of their units."""
     for unit in re.split(r"\n\s*\n", text):
         values = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
-        name, state = values.get("Id", "").removesuffix(".service"), values.get("UnitFileState", "")
+        name = values.get("Id", "").removesuffix(".service")
+        state = values.get("UnitFileState", "")
         started = any(values.get(key) for key in _STARTED_BY)
         if name and (not started or state == "masked"):
             yield name, state or "unknown"
@@ -135,14 +165,14 @@ def _not_started(text: str) -> Iterator[tuple[str, str]]:
 
 def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
     """Find processes that are changing packages or blocking a shutdown."""
-    known = set()
+    lock_holders = set()
     for section in parts.get("lock", ()):
         file, process = section.words
-        if process not in known:
+        if process not in lock_holders:
             text = f"process {process} ({section.text.strip()}) holds the lock on {file}"
             yield Finding("PackageLock", Severity.ERROR, node, text, _package_job_hint(file))
-        known.add(process)
-    if not known and (jobs := parts.text("jobs")):
+        lock_holders.add(process)
+    if not lock_holders and (jobs := parts.text("jobs")):
         yield Finding("PackageLock", Severity.ERROR, node, f"{jobs.split()[0]} is running", _package_job_hint(jobs))
     for line in parts.text("reboots").splitlines():
         text, _, remedy = line.partition("\t")
@@ -151,7 +181,7 @@ def other_activity(node: str, parts: Sections) -> Iterator[Finding]:
         severity = Severity.WARNING if planned.startswith("reboot") else Severity.ERROR
         yield Finding("ShutdownPlanned", severity, node, f"the host has a scheduled {planned}", "shutdown -c")
     for what, who, why, process in _INHIBITOR.findall(parts.text("inhibitors")):
-        if "shutdown" in what.split(":") and process not in known:
+        if "shutdown" in what.split(":") and process not in lock_holders:
             text = f"{who} (process {process}) is blocking shutdown: {why}"
             yield Finding(
                 "ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {process}"
@@ -164,9 +194,9 @@ def _package_job_hint(what: str) -> str:
     return f"wait for it to finish. To keep it from starting again: systemctl stop {timer}"
 
 
-def automatic_updates(answers: Mapping[str, str]) -> Iterator[Finding]:
-    """Warn once about all hosts that install updates on their own. `answers` has each host's output of `READINESS`."""
-    timers = {node: sections(answer).text("update-timers").split() for node, answer in answers.items()}
+def automatic_updates(outputs: Mapping[str, str]) -> Iterator[Finding]:
+    """Warn once about all hosts that install updates on their own. `outputs` has each host's output of `READINESS`."""
+    timers = {node: sections(output).text("update-timers").split() for node, output in outputs.items()}
     if hosts := [node for node in timers if timers[node]]:
         units = " ".join(sorted({unit for node in hosts for unit in timers[node]}))
         text = f"a timer installs updates on {names(hosts, 3)}, so a bad one can reach them all without a health check"
@@ -177,14 +207,21 @@ def automatic_updates(answers: Mapping[str, str]) -> Iterator[Finding]:
 
 def cluster_findings(nodes: Iterable[Node], workloads: Iterable[Workload], now: float) -> Iterator[Finding]:
     """Find reboot daemons and people that may also take nodes out of service."""
-    known = {node.name for node in nodes}
+    node_names = {node.name for node in nodes}
     for daemon in workloads:
         if not daemon.controller and _REBOOT_DAEMONS.search(daemon.name):
-            yield from _reboot_daemon(daemon, known)
+            yield from _reboot_daemon(daemon, node_names)
     for node in nodes:
-        by = node.cordoned_by
-        if node.unschedulable and node.cordon is None and by and by.at and now - by.at < _RECENT_S:
-            text = f"{by.name} cordoned the node {elapsed(now - by.at)} ago; someone may be working on it"
+        cordoned_by = node.cordoned_by
+        if (
+            node.unschedulable
+            and node.cordon is None
+            and cordoned_by
+            and cordoned_by.at
+            and now - cordoned_by.at < _RECENT_S
+        ):
+            age = elapsed(now - cordoned_by.at)
+            text = f"{cordoned_by.name} cordoned the node {age} ago; someone may be working on it"
             yield Finding("JustCordoned", Severity.WARNING, node.name, text, "ask them, or wait until they are done")
 
 

@@ -19,23 +19,23 @@ if [ -n "$pid" ]; then ask kubelet tr '\0' '\n' < "/proc/$pid/cmdline"; fi
 ask settings cat -- "$kubelet_config"
 # k3s and RKE2 accept swap. They use the hostname as the node name at each start, unless one is configured.
 # Source: k3s, `pkg/agent/config`, `get`; `pkg/daemons/agent`, `FailSwapOn`.
-names_node() {
+has_configured_node_name() {
   unit=$(unit_of "$rancher")
   { systemctl cat "$unit"; tr '\0' '\n' < "/proc/$(process_of "$rancher")/environ"
     cat "/etc/rancher/$rancher/config.yaml" "/etc/rancher/$rancher/config.yaml.d"/*
   } 2> /dev/null | grep -q -E '^[^#]*(node-name|(K3S|RKE2)_NODE_NAME=.)'
 }
-if find_rancher && ! names_node; then ask named uname -n; fi
+if find_rancher && ! has_configured_node_name; then ask named uname -n; fi
 
 # systemd knows all swap units, but its view of fstab is from the last time that it read the file.
 masked() { [ "$(systemctl show "$1" -p LoadState --value 2> /dev/null)" = masked ]; }
 returning_swap() {
   if masked swap.target; then return; fi
-  new=$([ -n "$(find /run/systemd/generator -maxdepth 0 -newer /etc/fstab)" ] || echo yes)
-  [ -z "$new" ] || awk '$1 !~ /^#/ && $3 == "swap" && "," $4 "," !~ /,noauto,/ { print $1 " in /etc/fstab" }' /etc/fstab
+  fstab_changed=$([ -n "$(find /run/systemd/generator -maxdepth 0 -newer /etc/fstab)" ] || echo yes)
+  [ -z "$fstab_changed" ] || awk '$1 !~ /^#/ && $3 == "swap" && "," $4 "," !~ /,noauto,/ { print $1 " in /etc/fstab" }' /etc/fstab
   for unit in $(systemctl show swap.target -p Requires -p Wants --value 2> /dev/null); do
     source=$(systemctl show "$unit" -p SourcePath --value)
-    if masked "$unit" || [ "$new$source" = yes/etc/fstab ]; then continue; fi
+    if masked "$unit" || { [ -n "$fstab_changed" ] && [ "$source" = /etc/fstab ]; }; then continue; fi
     echo "$(systemctl show "$unit" -p What --value)${source:+ in $source}"
   done
 }
@@ -45,7 +45,7 @@ ask hostname sed -n '/^[^#]/ { p; q }' /etc/hostname
 
 # Manual mounts that hold node data. A container gets its mounts from outside, and zfs mounts its own. The source of a
 # bind mount ends with its directory in brackets.
-by_hand() {
+manual_mounts() {
   if systemd-detect-virt -cq; then return; fi
   for directory in /var/lib/etcd /var/lib/containerd /var/lib/containers /var/lib/docker /var/lib/kubelet \
     $rancher_data ${rancher_data:+$rancher_data/server/db $rancher_data/storage} \
@@ -58,7 +58,7 @@ by_hand() {
     [ -n "$(systemctl show "$unit" -p FragmentPath --value)" ] || echo "$target"
   done
 }
-ask mounts by_hand
+ask mounts manual_mounts
 # Without such a device, the host boots into emergency mode. Source: systemd.mount(5), `nofail`. systemd waits for no
 # device of the root directory (`mount.c`), and continues without swap (systemd.special(7), swap.target).
 absent_devices() {
@@ -77,16 +77,16 @@ ask absent absent_devices
 # From here on, a tab separates each problem from its fix.
 
 # Report a running service whose current configuration is invalid, with its own error message.
-refused() {
+report_if_invalid() {
   what=$1; shift
   command -v "$1" > /dev/null || return
-  said=$("$@" 2>&1 > /dev/null) || printf '%s would not start again: %s\tfix the error that this command reports: %s\n' "$what" \
-    "$(echo "$said" | tr -d '\r' | grep -v -e WARNING -e '^$' | sed "s#$dir##g; 1q")" "$*"
+  errors=$("$@" 2>&1 > /dev/null) || printf '%s would not start again: %s\tfix the error that this command reports: %s\n' "$what" \
+    "$(echo "$errors" | tr -d '\r' | grep -v -e WARNING -e '^$' | sed "s#$dir##g; 1q")" "$*"
 }
 would_not_start() {
-  if systemctl is-active -q ssh sshd; then refused sshd "$(command -v sshd)" -t; fi
+  if systemctl is-active -q ssh sshd; then report_if_invalid sshd "$(command -v sshd)" -t; fi
   if systemctl is-active -q containerd && [ -e "$containerd_config" ]; then
-    refused containerd containerd --config "$containerd_config" config dump
+    report_if_invalid containerd containerd --config "$containerd_config" config dump
   fi
   # Source: netplan, `src/generate.c`: at boot, it runs as a systemd generator.
   netplan=$(readlink -f /usr/lib/systemd/system-generators/netplan)
@@ -94,9 +94,9 @@ would_not_start() {
   if [ -x "${netplan%/*}/configure" ]; then netplan=${netplan%/*}/configure; fi
   if [ -x "$netplan" ]; then
     cp -r --parents /lib/netplan /etc/netplan /run/netplan "$dir"
-    refused "the network" "$netplan" --root-dir "$dir" | sed 's/: [^ ]* --root-dir .*/: netplan generate/'
+    report_if_invalid "the network" "$netplan" --root-dir "$dir" | sed 's/: [^ ]* --root-dir .*/: netplan generate/'
   fi
-  if [ -e /boot/grub/grub.cfg ]; then refused GRUB grub-script-check /boot/grub/grub.cfg; fi
+  if [ -e /boot/grub/grub.cfg ]; then report_if_invalid GRUB grub-script-check /boot/grub/grub.cfg; fi
   newest=$(find /boot/ -maxdepth 1 -name 'vmlinuz-*' ! -name '*rescue*' | sed 's/.*vmlinuz-//' | sort -V | tail -n 1)
   if [ -s "/boot/initrd.img-$(uname -r)" ] && [ ! -s "/boot/initrd.img-$newest" ]; then
     printf 'the newest kernel has no initrd\tupdate-initramfs -c -k %s\n' "$newest"
@@ -135,7 +135,8 @@ ask planned planned
 
 # Settings that only last until the next boot.
 version_of() { "$1" --version < /dev/null | grep -o -E 'v?[0-9]+\.[0-9]+\.[0-9]+[^ ]*' | sed 1q; }
-other_version() {
+# `report_version_change NAME PID PATH` reports a process whose binary on disk has another version. PATH is `-` if unknown.
+report_version_change() {
   # Never run a wrapper script.
   if [ "$3" = - ] || [ "$(dd if="$3" bs=2 count=1)" = '#!' ]; then
     set -- "$1" "$2" "$(readlink "/proc/$2/exe" | sed 's/ (deleted)$//')"
@@ -152,18 +153,19 @@ other_version() {
   printf '%s is %s, but would be %s\t%s\n' "$(echo "$1" | sed 's/^kubelet$/the &/')" "$running" "$installed" "$remedy"
 }
 until_boot() {
-  echo "$units" | while read -r program _ _ process path; do other_version "$program" "$process" "$path"; done
+  echo "$units" | while read -r program _ _ process path; do report_version_change "$program" "$process" "$path"; done
   forward=$(/usr/lib/systemd/systemd-sysctl --cat-config | sed -n 's#^-*net[./]ipv4[./]ip_forward *= *##p' | tail -n 1)
   # Source: k3s, `pkg/agent/syssetup`: k3s and RKE2 turn it on themselves.
-  if [ "$(cat /proc/sys/net/ipv4/ip_forward)$forward$rancher" = 10 ]; then
+  if [ "$(cat /proc/sys/net/ipv4/ip_forward)" = 1 ] && [ "$forward" = 0 ] && [ -z "$rancher" ]; then
     printf 'net.ipv4.ip_forward is 1, but would be 0\techo net.ipv4.ip_forward=1 > /etc/sysctl.d/zz-kubernetes.conf\n'
   fi
   if [ "$(getenforce)" = Permissive ] && grep -q '^SELINUX=enforcing' /etc/selinux/config; then
     printf 'SELinux is permissive, but would be enforcing\tsed -i s/^SELINUX=.*/SELINUX=permissive/ /etc/selinux/config\n'
   fi
   for unit in firewalld nftables iptables; do
-    [ "$(systemctl is-enabled "$unit")$(systemctl is-active "$unit")" != enabledinactive ] ||
+    if [ "$(systemctl is-enabled "$unit")" = enabled ] && [ "$(systemctl is-active "$unit")" = inactive ]; then
       printf '%s is stopped, but would start\tsystemctl disable %s\n' "$unit" "$unit"
+    fi
   done
 }
 ask temporary until_boot

@@ -1,8 +1,11 @@
+# Reboot the host, after stopping its control plane components: static pods, or else systemd services.
+# The arguments go to `systemctl reboot`. If that fails, the stopped units are started again.
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/own_api.sh
 . ./maintenance/components/stop.sh
 . ./cluster/facts/node_programs.sh
+# Release the leader Lease of kube-controller-manager, if this host holds it.
 release_lease() {
   set -- --request-timeout=2s -n kube-system
   holder=$(own_api "$@" get lease kube-controller-manager -o 'jsonpath={.spec.holderIdentity}')

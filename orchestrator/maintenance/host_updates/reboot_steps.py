@@ -48,7 +48,7 @@ _SCRIPT = script(__file__, "reboot.sh")
 #: Starts after a delay, so that the SSH command can return cleanly. The argument `-i` ignores inhibitors.
 #: Source: systemd.service(5), "Command lines": `$$` is a dollar sign.
 _DELAYED = command_line('sleep 0.5; exec "$@"', command_line(_SCRIPT))
-REBOOT_COMMAND = ("systemd-run", "--collect", *(word.replace("$", "$$") for word in _DELAYED))
+REBOOT_COMMAND = ("systemd-run", "--collect", *(arg.replace("$", "$$") for arg in _DELAYED))
 
 
 class CheckReboot(RunOnce):
@@ -94,7 +94,7 @@ class Reboot(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         boot: str = ""  # the boot ID
         units: dict[str, str] = {}  # unit -> its state
-        away: str = ""  # why the host is unreachable
+        connection_error: str = msgspec.field(default="", name="away")  # why the host is unreachable
         problem: str = ""  # why the node is not Ready since this boot
         pods: dict[str, list[str]] = {}  # pod -> the IDs of its containers
         schedulable: bool = False
@@ -102,21 +102,21 @@ class Reboot(Converge):
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._leases = LeaseAge(self.clock)
-        self._seen: dict[str, float] = {}  # node -> when its host last responded
+        self._last_seen: dict[str, float] = {}  # node -> when its host last responded
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        """Read the boot ID, the running units and the node's status. `away` is why the host is unreachable."""
+        """Read the boot ID, the running units and the node's status."""
         try:
             parts = sections(reader.ask(step.node, BOOT))
         except OtherMachine:
             raise
         except HostError as err:
-            last = self._seen.get(step.node)
-            away = f"is unreachable: {err}"
-            if last:
-                away = f"has been unreachable since {datetime.fromtimestamp(last, UTC):%H:%M:%S} UTC: {err}"
-            return self.Facts(boot="", units={}, away=away, problem="", pods={})
-        self._seen[step.node] = self.clock.wall()
+            last_seen = self._last_seen.get(step.node)
+            message = f"is unreachable: {err}"
+            if last_seen:
+                message = f"has been unreachable since {datetime.fromtimestamp(last_seen, UTC):%H:%M:%S} UTC: {err}"
+            return self.Facts(connection_error=message)
+        self._last_seen[step.node] = self.clock.wall()
         units = {section.words[0]: section.words[1] for section in parts.get("unit", ())}
         boot = parts.text("boot")
         facts = self.Facts(boot=boot, units=units)
@@ -127,9 +127,10 @@ class Reboot(Converge):
         try:
             pods = {pod.key: list(pod.containers) for pod in reader.pods_on(step.node).pods if pod.containers}
             node = reader.node(step.node)
-            has_reported = node.boot_id == facts.boot
-            silent = "its kubelet has not reported since the boot"
-            problem = node_problem(self._leases, reader, step.node) if has_reported else silent
+            if node.boot_id == facts.boot:
+                problem = node_problem(self._leases, reader, step.node)
+            else:
+                problem = "its kubelet has not reported since the boot"
         except OrchestratorError as err:
             if not err.retryable:
                 raise
@@ -139,25 +140,35 @@ class Reboot(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has a new boot ID, and everything that ran before is running again."""
         before = recorded(history, step.id, self.Facts)
-        is_ahead = before is None or facts.boot == before.boot
-        if is_ahead and (blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable)):
+        is_reboot_pending = before is None or facts.boot == before.boot
+        if is_reboot_pending and (blocked := uncordoned_meanwhile(step, history, schedulable=facts.schedulable)):
             return blocked
-        if facts.away:
-            away = f"{step.node} {facts.away}"
-            return Needed(away) if before else Blocked(away, str(suggest.orchestrator("hosts check", step.node)))
+        if facts.connection_error:
+            message = f"{step.node} {facts.connection_error}"
+            return Needed(message) if before else Blocked(message, str(suggest.orchestrator("hosts check", step.node)))
         if before is None:
             return Needed("reboot the host")
         if facts.boot == before.boot:
             return Needed("the host has not shut down yet")
-        down = [f"{unit} is {facts.units.get(unit, 'inactive')}" for unit, state in before.units.items()
-                if state == "active" and facts.units.get(unit) != "active"]  # fmt: skip
-        # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
-        old = [pod for pod, containers in facts.pods.items() if {*containers} & {*before.pods.get(pod, ())}]
-        waiting = [f"these pods have not restarted yet: {', '.join(old[:MAX_PROBLEMS])}"] if old else []
-        problems = [*down, *filter(None, [facts.problem]), *waiting]
-        if problems:
+        if problems := self._problems_after_boot(before, facts):
             return Needed(f"{step.node} booted, but {'; '.join(problems)}")
         return Done("booted" if step.params.bare else "booted and Ready")
+
+    @staticmethod
+    def _problems_after_boot(before: Facts, facts: Facts) -> list[str]:
+        problems = []
+        for unit, old_state in before.units.items():
+            state = facts.units.get(unit, "inactive")
+            if old_state == "active" and state != "active":
+                problems.append(f"{unit} is {state}")
+        if facts.problem:
+            problems.append(facts.problem)
+        # A kubelet reports its node Ready before its pods run again, such as those of the pod network.
+        # Until then, a pod still lists the container IDs from before the reboot.
+        stale = [pod for pod, ids in facts.pods.items() if set(ids).intersection(before.pods.get(pod, ()))]
+        if stale:
+            problems.append(f"these pods have not restarted yet: {', '.join(stale[:MAX_PROBLEMS])}")
+        return problems
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Reboot, unless an earlier attempt did, and wait for the node."""
@@ -174,11 +185,11 @@ class Reboot(Converge):
         poll_until_clear(run, waits_for, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
-        def busy() -> str:
-            found = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
-            return next((f.text for f in found if f.check in TRANSIENT and f.check not in step.params.accept), "")
+        def why_busy() -> str:
+            findings = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
+            return next((f.text for f in findings if f.check in TRANSIENT and f.check not in step.params.accept), "")
 
-        if why := poll_until_clear(run, busy, BUSY_WAIT_S):
+        if why := poll_until_clear(run, why_busy, BUSY_WAIT_S):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
         wait_for_quorum_without(writer, step, "", run)
         run.guard()

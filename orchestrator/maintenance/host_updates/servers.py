@@ -16,12 +16,13 @@ def quorum_findings(stopping: Iterable[Node], etcd: EtcdFacts) -> Iterator[Findi
     """Find servers whose restart would cost the embedded etcd its quorum. A single member is not reported."""
     voters = sum(not member.learner for member in etcd.members)
     for node in stopping:
-        found = rancher.distribution([node])
-        if not found or not (rancher.ETCD_ROLE in node.roles or any(m.name == node.name for m in etcd.members)):
+        distribution = rancher.distribution([node])
+        runs_etcd = rancher.ETCD_ROLE in node.roles or any(member.name == node.name for member in etcd.members)
+        if not distribution or not runs_etcd:
             continue
         if why := why_not_stop(etcd, node.name):
             remedy = (
-                f"on that member's server: systemctl status {found.server_unit}\n"
+                f"on that member's server: systemctl status {distribution.server_unit}\n"
                 f"if that server is permanently gone: {suggest.kubectl('delete node NAME')}"
             )
             yield Finding("EtcdQuorum", Severity.FORBIDDEN, node.name, f"cannot stop its etcd member: {why}", remedy)
@@ -30,8 +31,13 @@ def quorum_findings(stopping: Iterable[Node], etcd: EtcdFacts) -> Iterator[Findi
             yield Finding("TwoEtcdMembers", Severity.ERROR, node.name, text, "add a third server")
 
 
-def only_servers(nodes: Collection[Node], etcd: EtcdFacts) -> tuple[str, ...]:
+def indispensable_servers(nodes: Collection[Node], etcd: EtcdFacts) -> tuple[str, ...]:
     """Return the servers whose reboot causes API downtime even if all others are running."""
     members = [member.name for member in etcd.members if not member.learner]
     api_servers = [node.name for node in nodes if node.control_plane]
-    return (*(members if len(members) < 3 else ()), *(api_servers if len(api_servers) == 1 else ()))
+    servers = []
+    if len(members) < 3:  # etcd needs all of them for a quorum
+        servers += members
+    if len(api_servers) == 1:
+        servers += api_servers
+    return tuple(servers)

@@ -1,3 +1,4 @@
+# Print what an OS update would install, without changing the host. The arguments are described in apt_updates.sh.
 . ./cluster/facts/frame.sh
 . ./maintenance/host_updates/os_family.sh
 . ./maintenance/host_updates/apt_updates.sh
@@ -9,7 +10,7 @@ family=$(os_family)
 # Print the kept-back packages that no argument matches.
 unnamed() (
   set -f
-  for name in $stays; do
+  for name in $kept_back; do
     # shellcheck disable=SC2254 # arguments may be patterns
     for pattern in "$@"; do case $name in $pattern) continue 2 ;; esac; done
     echo "$name"
@@ -21,11 +22,11 @@ disks() {
   boot=/boot; [ -d /boot ] || boot=/
   df -kP "$at" /usr "$boot"
 }
-# Print the size of a kernel and its initrd, in kB.
+# Print the size of the largest kernel plus the largest initrd, in kB. `kind` is the start of the name after /boot/.
 kernel_size() {
   find /boot/ -maxdepth 1 '(' -name 'vmlinuz-*' -o -name 'initr*' ')' ! -name '*rescue*' -exec du -k {} + | awk '
-    { kind = substr($2, 7, 5); if ($1 > most[kind]) most[kind] = $1 }
-    END { for (kind in most) sum += most[kind]; print sum + 0 }'
+    { kind = substr($2, 7, 5); if ($1 > largest[kind]) largest[kind] = $1 }
+    END { for (kind in largest) sum += largest[kind]; print sum + 0 }'
 }
 # How maintainer scripts restart the container runtime, the kubelet or an active network service. Network services break
 # the pod network when they restart: they remove addresses, routes and rules that they did not create.

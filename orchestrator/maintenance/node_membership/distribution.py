@@ -9,5 +9,5 @@ from orchestrator.kube.model import Node
 
 def refuse_rancher(nodes: Iterable[Node]) -> None:
     """Refuse a k3s or RKE2 cluster, and explain how its nodes join and leave."""
-    if found := rancher.distribution(nodes):
-        raise Refused(f"this cluster runs {found.name}, not kubeadm", remedy=found.joining_and_leaving)
+    if distribution := rancher.distribution(nodes):
+        raise Refused(f"this cluster runs {distribution.name}, not kubeadm", remedy=distribution.joining_and_leaving)

@@ -1,4 +1,4 @@
-# Check that the host is unused, and mark it.
+# Check that the host is unused, and mark it as claimed by this plan. paths.sh describes the files in `$added`.
 # Parameters: plan
 . ./maintenance/node_membership/add/machine.sh
 . ./maintenance/host_updates/os_family.sh
@@ -7,8 +7,8 @@ set -eu; umask 022
 use_addition "$1"; shift
 family=$(os_family)
 if [ ! -e "$added/own" ]; then
-  found=$(occupied "$data" $more_ports | tr '\n' ' ')
-  [ -z "$found" ] || { echo "the host is in use: found $found" >&2; exit 6; }
+  in_use=$(occupied "$data" $more_ports | tr '\n' ' ')
+  [ -z "$in_use" ] || { echo "the host is in use: found $in_use" >&2; exit 6; }
   mkdir -p -- "$state"; chmod 700 "$state"; rm -rf -- "$added"; mkdir -p -m 700 -- "$state/$plan" "$added"
   : > "$added/files"; : > "$added/packages"; : > "$added/settings"
   # What was there before stays after an undo, such as preloaded images.

@@ -1,4 +1,3 @@
-# $1 the minor version; $2 `files` if the new node gets no packages of Kubernetes
 # Print a tar archive with what a new node has to have like the others: the settings of the container runtime, the
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
 # The traits are `files` for binaries without packages, and `cgroupfs` and `swap` from the kubelet's configuration.
@@ -16,6 +15,7 @@ command -v tar > /dev/null || { echo "this host has no tar: install it, then res
 dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
 at_exit 'rm -rf -- "$dir"'
 mkdir "$dir/files" "$dir/keys" "$dir/kubernetes" "$dir/containerd"
+# `copy SUBDIRECTORY PATH` adds a file or directory to the archive, if it exists.
 copy() { [ ! -e "$2" ] || (cd / && cp -a --parents -- ".$2" "$dir/$1"); }
 runtime=$(package_of "$(command -v containerd)")
 echo "$runtime" > "$dir/runtime"
@@ -38,10 +38,11 @@ copy files /etc/systemd/system/containerd.service.d
 # For a containerd that cannot read these settings: what matters of them, in the format that all versions since 1.3
 # read. Source: containerd, `docs/cri/config.md` and `version/version.go`; Kubernetes' documentation, "Container
 # Runtimes".
-dumped() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
+# `config_value KEYS` prints the first value of one of these keys in containerd's effective configuration.
+config_value() { sed -n -E "s/^ *($1) = \\[?['\"]([^'\"]+)['\"].*/\2/p" "$dir/dump" | sed 1q; }
 containerd_dump > "$dir/dump"
-image=$(dumped 'sandbox|sandbox_image') registries=$(dumped config_path) plugins=$(dumped 'bin_dirs?') driver=true
-! has_trait cgroupfs || driver=false
+image=$(config_value 'sandbox|sandbox_image') registries=$(config_value config_path) plugins=$(config_value 'bin_dirs?') systemd_cgroup=true
+! has_trait cgroupfs || systemd_cgroup=false
 cri='plugins."io.containerd.grpc.v1.cri"'
 cat > "$dir/plain.toml" << END
 version = 2
@@ -54,7 +55,7 @@ version = 2
 [$cri.containerd.runtimes.runc]
   runtime_type = "io.containerd.runc.v2"
 [$cri.containerd.runtimes.runc.options]
-  SystemdCgroup = $driver
+  SystemdCgroup = $systemd_cgroup
 END
 rm "$dir/dump"
 # Where containerd looks for network plugins: its own default, and that of Debian's package.

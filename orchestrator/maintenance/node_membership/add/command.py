@@ -33,8 +33,10 @@ from orchestrator.maintenance.node_membership.add.facts import (
     CLUSTER,
     ENDPOINT,
     ClusterToJoin,
+    HostProblem,
     HostState,
     RoleNeeds,
+    Route,
     dual_stack_addresses,
     machine_problem,
     parse_cluster,
@@ -93,43 +95,59 @@ class PreparedAddition:
 
 def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) -> PreparedAddition:
     """Run all safety checks, and build the plan."""
-    _check(options)
-    reader, name = app.reader, runs.plan_name(planner.KIND, app.clock.wall())
+    _check_options(options)
+    reader = app.reader
+    name = runs.plan_name(planner.KIND, app.clock.wall())
     nodes = reader.nodes()
     control_planes = [node for node in nodes if node.control_plane and node.ready]
     source = find_source_node(reader, nodes)
     say(f"Checking {count(len(control_planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
     version = read_version(reader, [node.name for node in control_planes])
-    cluster = _cluster(reader, source.name, options.role)
-    edited: tuple[str, ...] = ()
+    cluster = _read_cluster(reader, source.name, options.role)
+    warnings: tuple[str, ...] = ()
     edits = None
     if options.role == planner.CONTROL_PLANE:
-        hosts = {node.name: host_facts(reader, node.name) for node in control_planes}
-        misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
-        notes = (f"{name}: {text}. Fix that before adding a member:\n{out}" for name, (text, out) in misplaced.items())
+        warnings = _misplaced_data_warnings(reader, control_planes)
         edits = read_manual_edits(reader, source.name, version)
-        edited = (*notes, *edits.warnings)
+        warnings += edits.warnings
     files = ReleaseFiles(options.files, say)
-    machines, of_hosts = _machines(app, options, name, nodes, cluster, _parsed(version))
+    machines, host_warnings = _check_machines(app, options, name, nodes, cluster, _parse_version(version))
     machines = [with_files(machine, files, version) for machine in machines]
     names = tuple(node.name for node in control_planes)
     request = planner.AddRequest(version, names, options.labels, options.taints, options.accept)
-    summary, warnings = _summary(machines, request), (*edited, *of_hosts)
+    summary = _summary(machines, request)
+    warnings += host_warnings
     if edits:
-        sites = [read_inheritance(reader, names, machine.host, machine.address) for machine in machines]
-        lacking = dict.fromkeys(pair for site in sites for pair in site.lacking.items())
+        inheritances = [read_inheritance(reader, names, machine.host, machine.address) for machine in machines]
         address = find_address(reader, names, f"https://{cluster.endpoint}")
-        summary += _describe_inheritance(sites[0], edits)
-        warnings += tuple(f"the static pod {file} is not copied, because {why}" for file, why in lacking)
-        warnings += _warnings(nodes, machines, cluster, address)
+        summary += _describe_inheritance(inheritances[0], edits)
+        warnings += _skipped_pod_warnings(inheritances)
+        warnings += _follow_up_warnings(nodes, machines, cluster, address)
     return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
 
 
-def _describe_inheritance(site: Inheritance, edits: ManualEdits) -> str:
+def _misplaced_data_warnings(reader: ClusterReader, control_planes: Sequence[Node]) -> tuple[str, ...]:
+    hosts = {node.name: host_facts(reader, node.name) for node in control_planes}
+    misplaced = find_misplaced_data(reader, hosts, reader.kubeadm_configuration())
+    return tuple(
+        f"{name}: {problem}. Fix that before adding a member:\n{remedy}"
+        for name, (problem, remedy) in misplaced.items()
+    )
+
+
+def _skipped_pod_warnings(inheritances: Sequence[Inheritance]) -> tuple[str, ...]:
+    warnings = []
+    for inheritance in inheritances:
+        for file, why in inheritance.skipped_pods.items():
+            warnings.append(f"the static pod {file} is not copied, because {why}")
+    return tuple(dict.fromkeys(warnings))
+
+
+def _describe_inheritance(inheritance: Inheritance, edits: ManualEdits) -> str:
     lists = {
         "Manual edits": list_edits(edits.kept),
-        "Static pods": ", ".join(site.pods),
-        "Files": ", ".join(site.files),
+        "Static pods": ", ".join(inheritance.pods),
+        "Files": ", ".join(inheritance.files),
     }
     lines = (f"{label} from {edits.node}: {listed}" for label, listed in lists.items() if listed)
     return "".join(f"{part}\n" for line in lines for part in wrapped(line, 2))
@@ -150,9 +168,9 @@ def read_workers(
     app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], version: str
 ) -> list[planner.NewMachine]:
     """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
-    _check(options)
-    cluster = _cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
-    machines, _ = _machines(app, options, plan, nodes, cluster, _parsed(version))
+    _check_options(options)
+    cluster = _read_cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
+    machines, _ = _check_machines(app, options, plan, nodes, cluster, _parse_version(version))
     return machines
 
 
@@ -160,13 +178,14 @@ def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -
     """Return the machine with its verified binaries and images, if --files was given."""
     if not files.shown:
         return machine
-    wanted, control_plane = _parsed(version), machine.role == planner.CONTROL_PLANE
-    programs = tuple(files.program(name, wanted, machine.architecture) for name in KUBERNETES)
+    wanted = _parse_version(version)
+    control_plane = machine.role == planner.CONTROL_PLANE
+    binaries = tuple(files.program(name, wanted, machine.architecture) for name in KUBERNETES)
     images = files.images_of_node(wanted, machine.architecture, control_plane=control_plane)
-    return replace(machine, files=StageFiles.Params(programs=programs, images=images))
+    return replace(machine, files=StageFiles.Params(programs=binaries, images=images))
 
 
-def _check(options: AddOptions) -> None:
+def _check_options(options: AddOptions) -> None:
     roles = f"pass --role {' or --role '.join(planner.ROLES)}"
     if not options.hosts:
         raise BadUsage("no host was given", remedy="pass one or more hosts, written as for ssh")
@@ -175,11 +194,8 @@ def _check(options: AddOptions) -> None:
     for host in options.hosts:
         if host.startswith("-") or not parse_destination(host):
             raise BadUsage(f'invalid host "{host}"', remedy="write it as for ssh: [user@]host[:port]")
-    for flag, values, form, example in (
-        ("--label", options.labels, _LABEL, "disk=ssd"),
-        ("--taint", options.taints, _TAINT, "gpu=yes:NoSchedule"),
-    ):
-        _check_form(flag, values, form, example)
+    _check_form("--label", options.labels, _LABEL, "disk=ssd")
+    _check_form("--taint", options.taints, _TAINT, "gpu=yes:NoSchedule")
     check_accepted(options.accept)
 
 
@@ -201,20 +217,21 @@ def read_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
     refuse_unfinished(reader, "node add", control_planes, nodes)
     hosts = run_all(control_planes, lambda name: host_facts(reader, name))
     versions = {name: host.server for name, host in hosts.items()}
-    known = {str(version) for version in versions.values()}
-    if len(known) > 1 or None in versions.values():
-        each = ", ".join(f"{name} {version or 'unknown'}" for name, version in versions.items())
-        raise Refused(f"the API servers run different versions: {each}", remedy="finish the upgrade first")
-    return known.pop()
+    distinct = {str(version) for version in versions.values()}
+    if len(distinct) > 1 or None in versions.values():
+        listed = ", ".join(f"{name} {version or 'unknown'}" for name, version in versions.items())
+        raise Refused(f"the API servers run different versions: {listed}", remedy="finish the upgrade first")
+    return distinct.pop()
 
 
-def _parsed(version: str) -> Version:
-    if found := parse(version):
-        return found
+def _parse_version(version: str) -> Version:
+    if parsed := parse(version):
+        return parsed
     raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=suggest.orchestrator("status"))
 
 
-def _cluster(reader: ClusterReader, control_plane: str, role: str) -> ClusterToJoin:
+def _read_cluster(reader: ClusterReader, control_plane: str, role: str) -> ClusterToJoin:
+    # The query also looks up a token and a node, which do not matter here.
     cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, "000000", control_plane))
     if not cluster.endpoint:
         raise Refused(
@@ -231,77 +248,93 @@ def _cluster(reader: ClusterReader, control_plane: str, role: str) -> ClusterToJ
 
 
 def _configuration(reader: ClusterReader) -> dict[str, object]:
-    found = yaml.safe_load(reader.kubeadm_configuration())
-    return found if isinstance(found, dict) else {}
+    configuration = yaml.safe_load(reader.kubeadm_configuration())
+    return configuration if isinstance(configuration, dict) else {}
 
 
-def _machines(
+def _check_machines(
     app: Connection, options: AddOptions, plan: str, nodes: Sequence[Node], cluster: ClusterToJoin, version: Version
 ) -> tuple[list[planner.NewMachine], tuple[str, ...]]:
     """Check the hosts. Return them, and warnings about them."""
-    reader, hosts = app.reader, tuple(dict.fromkeys(options.hosts))
+    reader = app.reader
+    hosts = tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
-    if known := [host for host in hosts if host in names_taken]:
-        raise Refused(f"{', '.join(known)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
+    if already_nodes := [host for host in hosts if host in names_taken]:
+        raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     states = run_all(hosts, lambda host: read_machine(reader, host, plan))
-    reached = run_all(hosts, lambda host: _reach(reader, host, cluster.endpoint))
+    routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
     control_plane = next(node.name for node in nodes if node.control_plane and node.ready)
     clocks = run_all((control_plane, *hosts), lambda host: _read_clock(app, host))
     needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files))
-    problems: dict[str, str] = {}
-    names: dict[str, str] = {}
+    remedy_by_problem: dict[str, str] = {}
+    host_by_name: dict[str, str] = {}
     for host, state in states.items():
-        found = machine_problem(state, names_taken, cluster, needs)
-        if not found and state.name in names:
-            found = f"it has the same hostname as {names[state.name]}: {state.name}", "give each host a unique name"
-        if not found and not reached[host][0]:
-            found = f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
-        if not found:
-            found = _role_problem(reader, host, cluster, needs)
-        late_s = clocks[control_plane] - clocks[host]
-        if not found and abs(late_s) > CLOCK_ERROR_S:
-            how = "behind" if late_s > 0 else "ahead of"
-            found = (
-                f"its clock is {elapsed(abs(late_s))} {how} {control_plane}'s",
-                "on that host: timedatectl set-ntp true",
+        problem = machine_problem(state, names_taken, cluster, needs)
+        if not problem and state.name in host_by_name:
+            problem = HostProblem(
+                f"it has the same hostname as {host_by_name[state.name]}: {state.name}", "give each host a unique name"
             )
-        if found:
-            problems[f"{host}: {found[0]}"] = found[1]
-        names.setdefault(state.name, host)
-    if problems:
-        raise Refused("\n".join(problems), remedy="\n".join(dict.fromkeys(problems.values())))
+        if not problem and not routes[host].is_reachable:
+            problem = HostProblem(
+                f"it cannot reach the API server at {cluster.endpoint}", "check its DNS, routes and firewalls"
+            )
+        if not problem:
+            problem = _role_problem(reader, host, cluster, needs)
+        if not problem:
+            problem = _clock_problem(control_plane, behind_s=clocks[control_plane] - clocks[host])
+        if problem:
+            remedy_by_problem[f"{host}: {problem.text}"] = problem.remedy
+        host_by_name.setdefault(state.name, host)
+    if remedy_by_problem:
+        raise Refused("\n".join(remedy_by_problem), remedy="\n".join(dict.fromkeys(remedy_by_problem.values())))
     machines = [
-        planner.NewMachine(state.name, reached[host][1], options.role, host, state.architecture)
+        planner.NewMachine(
+            name=state.name,
+            address=routes[host].source_address,
+            role=options.role,
+            host=host,
+            architecture=state.architecture,
+        )
         for host, state in states.items()
     ]
-    app.machines.add_nodes([node_at_destination(m.name, m.host, m.address) for m in machines])
-    warnings = () if options.files else _source_of_packages(reader, control_plane, version, states, app.clock.wall())
-    if not cluster.enforcing and (enforcing := [host for host, state in states.items() if state.enforcing]):
+    app.machines.add_nodes([node_at_destination(machine.name, machine.host, machine.address) for machine in machines])
+    warnings = () if options.files else _check_package_source(reader, control_plane, version, states, app.clock.wall())
+    enforcing = [host for host, state in states.items() if state.enforcing]
+    if enforcing and not cluster.enforcing:
         warnings += (
             f"SELinux becomes permissive on {', '.join(enforcing)}, because {control_plane} does not enforce it",
         )
     return machines, (*warnings, *_single_stack_warnings(reader, hosts, control_plane, cluster))
 
 
-def _reach(reader: ClusterReader, host: str, endpoint: str) -> tuple[bool, str]:
+def _clock_problem(control_plane: str, *, behind_s: float) -> HostProblem | None:
+    if abs(behind_s) <= CLOCK_ERROR_S:
+        return None
+    direction = "behind" if behind_s > 0 else "ahead of"
+    return HostProblem(
+        f"its clock is {elapsed(abs(behind_s))} {direction} {control_plane}'s", "on that host: timedatectl set-ntp true"
+    )
+
+
+def _read_route(reader: ClusterReader, host: str, endpoint: str) -> Route:
     """Return whether a host can connect to `HOST[:PORT]`, and its own address on that route."""
-    place = urlsplit(f"//{endpoint}")
-    return parse_endpoint(reader.ask(host, ENDPOINT, place.hostname or "", str(place.port or 443)))
+    url = urlsplit(f"//{endpoint}")
+    return parse_endpoint(reader.ask(host, ENDPOINT, url.hostname or "", str(url.port or 443)))
 
 
-def _role_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: RoleNeeds) -> tuple[str, str] | None:
+def _role_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin, needs: RoleNeeds) -> HostProblem | None:
     if needs.control_plane:
         return etcd_directory_problem(*read_etcd_directory(reader, host))
     return _local_proxy_problem(reader, host, cluster)
 
 
-def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin) -> tuple[str, str] | None:
+def _local_proxy_problem(reader: ClusterReader, host: str, cluster: ClusterToJoin) -> HostProblem | None:
     """Return the problem and its remedy if kube-proxy needs a load balancer on each worker, and the host has none."""
     # Source: Kubespray, `kubeadm/tasks/main.yml`: kube-proxy connects to the static pod `nginx-proxy` of its node.
-    if not cluster.local_proxy or _reach(reader, host, cluster.local_proxy)[0]:
+    if not cluster.local_proxy or _read_route(reader, host, cluster.local_proxy).is_reachable:
         return None
-    return (
+    return HostProblem(
         f"kube-proxy connects to the API server at {cluster.local_proxy}, and nothing listens there",
         "first start the local load balancer that the other workers have, or add the node with the cluster's installer",
     )
@@ -317,8 +350,8 @@ def _single_stack_warnings(
     flags = run_all(hosts, lambda host: read_kubelet_flags(reader, host, control_plane, cluster))
     return tuple(
         f"{host} gets one IP address in a dual-stack cluster: it has no route to one of {', '.join(addresses)}"
-        for host, own in flags.items()
-        if "cloud-provider" not in own and "," not in own.get("node-ip", "")
+        for host, host_flags in flags.items()
+        if "cloud-provider" not in host_flags and "," not in host_flags.get("node-ip", "")
     )
 
 
@@ -327,47 +360,52 @@ def _read_clock(app: Connection, host: str) -> float:
     return parse_clock(host, app.reader.ask(host, CLOCK), (before, app.clock.wall()))
 
 
-def _source_of_packages(
+def _check_package_source(
     reader: ClusterReader, control_plane: str, version: Version, states: Mapping[str, HostState], now: float
 ) -> tuple[str, ...]:
     """Warn if the key of the package repository that new hosts copy from a control plane node expires soon.
 
     Refuse if they cannot install this version from that repository.
     """
-    line = minor(version)
+    minor_version = minor(version)
 
-    def has_own(name: str) -> bool:
+    def offers_version(name: str) -> bool:
         if states[name].family == DNF.name:  # a new machine has no lists yet
-            return version in parse_available(reader.ask(name, DNF.offers, line)).versions
+            return version in parse_available(reader.ask(name, DNF.offers, minor_version)).versions
         return bool(fnmatch.filter(states[name].kubeadm, pattern(version)))
 
-    borrowing = [name for name, own in run_all(list(states), has_own).items() if not own]
-    if not borrowing:
+    without_repository = [name for name, is_offered in run_all(list(states), offers_version).items() if not is_offered]
+    if not without_repository:
         return ()
     host = host_facts(reader, control_plane)
-    if others := [name for name in borrowing if states[name].family != host.source]:
-        has = "was installed without packages" if host.source == FILES.name else f"uses {host.source}"
+    if incompatible := [name for name in without_repository if states[name].family != host.source]:
+        installation = "was installed without packages" if host.source == FILES.name else f"uses {host.source}"
         raise Refused(
-            f"no repository on {', '.join(others)} has Kubernetes {version}, and {control_plane} {has}",
+            f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {control_plane} {installation}",
             remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
         )
-    available = parse_available(reader.ask(control_plane, SOURCES[host.source].offers, line))
+    available = parse_available(reader.ask(control_plane, SOURCES[host.source].offers, minor_version))
     if available.error:
-        found = unusable_repository(host, line, available, Severity.ERROR)
+        finding = unusable_repository(host, minor_version, available, Severity.ERROR)
         raise Refused(
-            f"{', '.join(borrowing)} would get the packages of {control_plane}: {found.text}", remedy=found.remedy
+            f"{', '.join(without_repository)} would get the packages of {control_plane}: {finding.text}",
+            remedy=finding.remedy,
         )
     if version not in available.versions:
         raise Refused(
-            f"{version} is not in the package repository of {control_plane} or of {', '.join(borrowing)}",
+            f"{version} is not in the package repository of {control_plane} or of {', '.join(without_repository)}",
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
-    found_keys = expiring_keys(host, available.keys, line, now)
-    return tuple(f"{control_plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in found_keys)
+    expiring = expiring_keys(host, available.keys, minor_version, now)
+    return tuple(f"{control_plane}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in expiring)
 
 
-def _warnings(
+def _is_address_of(node: Node, host: str | None) -> bool:
+    return host == node.name or any(host == entry.address for entry in node.addresses)
+
+
+def _follow_up_warnings(
     nodes: Sequence[Node],
     control_planes: Sequence[planner.NewMachine],
     cluster: ClusterToJoin,
@@ -378,10 +416,10 @@ def _warnings(
     host = urlsplit(f"//{cluster.endpoint}").hostname
     if address and address.managers:
         if KUBE_VIP not in address.managers.values():
-            new = ", ".join(m.name for m in control_planes)
+            new = ", ".join(machine.name for machine in control_planes)
             warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
-    elif host not in {name for n in nodes for name in (n.name, *(a.address for a in n.addresses))}:
-        new = ", ".join(f"{m.address}:6443" for m in control_planes)
+    elif not any(_is_address_of(node, host) for node in nodes):
+        new = ", ".join(f"{machine.address}:6443" for machine in control_planes)
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
     total = len(control_planes) + sum(node.control_plane for node in nodes)
     if total % 2 == 0:

@@ -1,3 +1,4 @@
+# Create a bootstrap token that expires in 15 minutes.
 # $1 the token's id; $2 the name of the node that an earlier attempt may have left, or nothing; its secret on stdin
 # Source: Kubernetes' documentation, "Authenticating with Bootstrap Tokens": a token is a Secret with an expiration.
 # Parameters: token_id delete_node

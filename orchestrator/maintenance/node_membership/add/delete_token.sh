@@ -1,3 +1,4 @@
+# Delete a bootstrap token.
 # $1 the token's id; $2 the name of a node to delete, or nothing
 # Parameters: token_id delete_node
 # Runs after: cluster/facts/with_own_api.sh

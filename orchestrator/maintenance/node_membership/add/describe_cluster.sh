@@ -1,3 +1,4 @@
+# On a control plane node, print what a joining node needs to know, and whether its token and its Node exist.
 # $1 the id of a token; $2 the name of a node
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/frame.sh

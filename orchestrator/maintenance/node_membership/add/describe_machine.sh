@@ -1,5 +1,6 @@
+# Print what decides whether this host can become a node, and how far the plan has come on it.
 # $1 the plan's name
-. ./maintenance/node_membership/add/places.sh
+. ./maintenance/node_membership/add/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/processes.sh
@@ -34,6 +35,7 @@ zones() {
 if [ ! -e "$added/own" ] && systemctl is-active --quiet firewalld; then ask firewalld zones; fi
 [ ! -e /sys/class/net/cni0 ] || heading bridge
 ask authority kubeconfig_pem /etc/kubernetes/kubelet.conf certificate-authority
+# The names of other plans that have claimed this host.
 heading others
 for other in "$state"/*/added/own; do
   [ ! -e "$other" ] || [ "$other" = "$added/own" ] || echo "$other" | cut -d / -f 5

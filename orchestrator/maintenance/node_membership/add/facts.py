@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from orchestrator import suggest
 from orchestrator.addresses import is_loopback_url
@@ -33,12 +34,32 @@ CONTROL_PLANE_BYTES = 1700 << 20
 #: For packages, and the images that every node runs.
 DISK_BYTES = 2 << 30
 
-RESET = "check that it is the right host; on a former node, run `kubeadm reset`, and remove /etc/kubernetes"
-REBOOT = "reboot that host, or run `ip link delete cni0` on it"
-RENAME = "give it a unique name: hostnamectl set-hostname NAME"
+_RESET_HINT = "check that it is the right host; on a former node, run `kubeadm reset`, and remove /etc/kubernetes"
+_REBOOT_HINT = "reboot that host, or run `ip link delete cni0` on it"
+_RENAME_HINT = "give it a unique name: hostnamectl set-hostname NAME"
 
 #: Source: Kubernetes, "Object Names and IDs", DNS subdomain names.
 _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+
+
+#: Source: Kubernetes, "Ports and Protocols".
+_API_SERVER_PORT = 6443
+_KUBELET_PORT = 10250
+_ETCD_PORTS = (2379, 2380)
+
+
+class HostProblem(NamedTuple):
+    """Why a host cannot become a node, and how to fix that."""
+
+    text: str
+    remedy: str
+
+
+class Route(NamedTuple):
+    """A host's route to an API endpoint."""
+
+    is_reachable: bool
+    source_address: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,16 +85,16 @@ class HostState:
     bridge: bool  # it has the network bridge of a former node
     ca_pem: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
     occupied: tuple[str, ...]  # files and ports that show that the host is in use
-    others: tuple[str, ...]  # other plans that started here and did not finish
-    own: bool  # this plan has begun here
+    other_plans: tuple[str, ...]  # other plans that started here and did not finish
+    claimed: bool  # this plan has begun here
     prepared: bool  # this plan has installed everything
     joining: bool  # this plan has begun to join the host
     joined: bool  # this plan has joined the host
 
 
-def parse_machine(host: str, answer: str) -> HostState:
+def parse_machine(host: str, output: str) -> HostState:
     """Parse the answer to `MACHINE`."""
-    parts = sections(answer)
+    parts = sections(output)
     if "end" not in parts:
         raise FactUnreadable(f"{host}: the output is incomplete", remedy=f"check {host}, then try again")
     text = parts.text
@@ -97,121 +118,139 @@ def parse_machine(host: str, answer: str) -> HostState:
         bridge="bridge" in parts,
         ca_pem=text("authority"),
         occupied=tuple(" ".join(section.words) for section in parts.get("occupied", ())),
-        others=tuple(text("others").split()),
-        **{name: name in parts for name in ("own", "prepared", "joining", "joined")},
+        other_plans=tuple(text("others").split()),
+        claimed="own" in parts,
+        prepared="prepared" in parts,
+        joining="joining" in parts,
+        joined="joined" in parts,
     )
 
 
 def machine_problem(
     machine: HostState, nodes: Collection[str], cluster: ClusterToJoin, role: RoleNeeds
-) -> tuple[str, str] | None:
+) -> HostProblem | None:
     """Return why a host cannot become a node of the cluster, and the remedy; None if it can.
 
     `nodes` are the names of the cluster's nodes.
     """
     # The first problem explains the others.
-    found = (
-        *_used(machine, nodes, cluster.ca_pem),
-        *_unfit(machine, control_plane=role.control_plane),
-        *_old(machine, cluster, role),
-        *_without_source(machine, role),
+    problems = (
+        *_signs_of_use(machine, nodes, cluster.ca_pem),
+        *_unmet_requirements(machine, control_plane=role.control_plane),
+        *_outdated_software(machine, cluster, role),
+        *_without_package_manager(machine, role),
         *_behind_firewall(machine, cluster, role),
     )
-    return next(iter(found), None)
+    return next(iter(problems), None)
 
 
-def _used(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[tuple[str, str]]:
+def _signs_of_use(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[HostProblem]:
     """Yield evidence that the host, or its name, is in use."""
     if machine.booting:
-        yield "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
+        yield HostProblem(
+            "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
+        )
     if machine.ca_pem and machine.ca_pem != ca:
-        yield "it belongs to another cluster", RESET
+        yield HostProblem("it belongs to another cluster", _RESET_HINT)
     if machine.ca_pem and machine.name in nodes:
-        yield f"it is already the node {machine.name}", str(suggest.kubectl("get nodes"))
-    if machine.others:
-        yield "an earlier run did not finish there", f"resume or undo that run: {suggest.orchestrator('runs')}"
+        yield HostProblem(f"it is already the node {machine.name}", str(suggest.kubectl("get nodes")))
+    if machine.other_plans:
+        yield HostProblem(
+            "an earlier run did not finish there", f"resume or undo that run: {suggest.orchestrator('runs')}"
+        )
     if machine.occupied:
-        yield f"it is in use: found {', '.join(machine.occupied)}", RESET
+        yield HostProblem(f"it is in use: found {', '.join(machine.occupied)}", _RESET_HINT)
     if machine.bridge:
-        yield "it has the network bridge cni0 of a former node, which new pods could not use", REBOOT
+        yield HostProblem("it has the network bridge cni0 of a former node, which new pods could not use", _REBOOT_HINT)
     if machine.name in nodes:
-        yield f"its hostname is {machine.name}, and another node has that name", RENAME
+        yield HostProblem(f"its hostname is {machine.name}, and another node has that name", _RENAME_HINT)
     if machine.next_name not in ("", "localhost", "localhost.localdomain", machine.name):
-        yield f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", RENAME
+        yield HostProblem(
+            f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", _RENAME_HINT
+        )
 
 
-def _unfit(machine: HostState, *, control_plane: bool) -> Iterator[tuple[str, str]]:
+def _unmet_requirements(machine: HostState, *, control_plane: bool) -> Iterator[HostProblem]:
     """Yield what the host lacks."""
     larger = "use a larger machine"
     if not _NODE_NAME.fullmatch(machine.name):
-        yield f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."', RENAME
+        yield HostProblem(
+            f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."', _RENAME_HINT
+        )
     if not machine.systemd:
-        yield "it does not use systemd", "use a host with systemd"
+        yield HostProblem("it does not use systemd", "use a host with systemd")
     if control_plane and machine.cpus < CONTROL_PLANE_CPUS:
-        yield f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger
+        yield HostProblem(f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger)
     if control_plane and machine.memory_bytes < CONTROL_PLANE_BYTES:
         needed = size(CONTROL_PLANE_BYTES)
-        yield f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger
+        yield HostProblem(f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger)
     if machine.free_bytes < DISK_BYTES:
-        yield f"/var has {size(machine.free_bytes)} free; a node needs {size(DISK_BYTES)}", "free some space there"
+        yield HostProblem(
+            f"/var has {size(machine.free_bytes)} free; a node needs {size(DISK_BYTES)}", "free some space there"
+        )
 
 
-def _old(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[tuple[str, str]]:
+def _outdated_software(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
     """Yield what is too old on the host for the new kubelet."""
     # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm rejects cgroup v1 regardless of the kubelet's
     # settings, and those have to allow it as well.
     if machine.cgroup == "v1" and role.version.line >= CGROUP_V1_FAILS:
         if not cluster.cgroup_v1:
-            yield (
-                "it uses cgroup v1, and kubelets of 1.35 and later do not start with it",
-                "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
-                if machine.family == "dnf"
-                else "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2",
-            )
+            if machine.family == "dnf":
+                remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
+            else:
+                remedy = "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2"
+            yield HostProblem("it uses cgroup v1, and kubelets of 1.35 and later do not start with it", remedy)
         elif "systemverification" not in {name.lower() for name in role.accept}:
-            yield (
+            yield HostProblem(
                 "it uses cgroup v1: the cluster's kubelets start with it, but kubeadm refuses it",
                 "add --accept SystemVerification",
             )
     # Source: the kubelet 1.26 needs CRI v1, which containerd has since 1.6. A package from elsewhere comes with its
     # source from the control plane.
     offered = machine.offered_containerd if cluster.runtime in ("", "containerd") else ""
-    if re.match(r"v?1\.[0-5]\D", version := machine.containerd or offered):
-        yield (
+    version = machine.containerd or offered
+    if re.match(r"v?1\.[0-5]\D", version):
+        yield HostProblem(
             f"containerd {version} is too old: a node needs 1.6 or later",
             "upgrade the system, or add a repository with a newer containerd, such as Docker's",
         )
 
 
-def _without_source(machine: HostState, role: RoleNeeds) -> Iterator[tuple[str, str]]:
+def _without_package_manager(machine: HostState, role: RoleNeeds) -> Iterator[HostProblem]:
     """Yield what cannot be installed on a host without apt or dnf."""
     if not machine.family and not role.files:
-        yield (
+        yield HostProblem(
             f"it runs {machine.system_name}, without apt or dnf",
             "pass the binaries with --files, or use a host of the Debian or RHEL family",
         )
     if not machine.family and not machine.containerd:
-        yield f"it runs {machine.system_name}, and has no containerd", "install containerd there"
+        yield HostProblem(f"it runs {machine.system_name}, and has no containerd", "install containerd there")
 
 
-def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[tuple[str, str]]:
+def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds) -> Iterator[HostProblem]:
     """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
     # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
     zones = machine.firewalld
     if not zones or re.search(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", zones, re.MULTILINE):
         return
     ranges = [(int(low), int(high or low)) for low, high in re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)]
-    needed = (6443, 10250, *(() if "etcd-" in zones else (2379, 2380))) if role.control_plane else (10250,)
+    needed = [_API_SERVER_PORT, _KUBELET_PORT] if role.control_plane else [_KUBELET_PORT]
+    if role.control_plane and "etcd-" not in zones:
+        needed += _ETCD_PORTS
     closed = [f"{port}/tcp" for port in needed if not any(low <= port <= high for low, high in ranges)]
-    if closed:
-        opening = " ".join(f"--add-port={port}" for port in closed)
-        yield (
-            f"firewalld blocks {', '.join(closed)}" + ("" if cluster.firewalld else "; it is off on the control plane"),
-            f"on that host: firewall-cmd --permanent {opening} && firewall-cmd --reload\n"
-            "the network plugin needs more: see `firewall-cmd --list-all-zones` on a node that works"
-            if cluster.firewalld
-            else "on that host: systemctl disable --now firewalld",
+    if not closed:
+        return
+    text = f"firewalld blocks {', '.join(closed)}"
+    if cluster.firewalld:
+        flags = " ".join(f"--add-port={port}" for port in closed)
+        yield HostProblem(
+            text,
+            f"on that host: firewall-cmd --permanent {flags} && firewall-cmd --reload\n"
+            "the network plugin needs more: see `firewall-cmd --list-all-zones` on a node that works",
         )
+    else:
+        yield HostProblem(f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld")
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,13 +281,13 @@ class ClusterToJoin:
     local_proxy: str = ""  # the host and port at which kube-proxy reaches the API server, if that is on loopback
 
 
-def parse_cluster(node: str, answer: str) -> ClusterToJoin:
+def parse_cluster(node: str, output: str) -> ClusterToJoin:
     """Parse the answer to `CLUSTER`."""
-    parts = sections(answer)
+    parts = sections(output)
     if "end" not in parts:
         raise FactUnreadable(f"{node}: its API server does not respond", remedy=suggest.orchestrator("status"))
     settings = load_configuration(parts.text("kubelets")) or {}
-    own_settings = load_configuration(parts.text("own-kubelet")) or {}
+    node_settings = load_configuration(parts.text("own-kubelet")) or {}
     proxy = _server_in(parts.text("proxy"))
     return ClusterToJoin(
         endpoint=_server_in(parts.text("endpoint")).removeprefix("https://").rstrip("/"),
@@ -258,8 +297,8 @@ def parse_cluster(node: str, answer: str) -> ClusterToJoin:
         runtime=parts.text("runtime"),
         cgroup_v1=settings.get("failCgroupV1") is False,
         resolver=str(settings.get("resolvConf") or ""),
-        cgroupfs=own_settings.get("cgroupDriver") == "cgroupfs",
-        swap=own_settings.get("failSwapOn") is False,
+        cgroupfs=node_settings.get("cgroupDriver") == "cgroupfs",
+        swap=node_settings.get("failSwapOn") is False,
         enforcing=parts.text("selinux") == "Enforcing",
         firewalld="firewalld" in parts,
         local_proxy=proxy.removeprefix("https://").rstrip("/") if is_loopback_url(proxy) else "",
@@ -281,12 +320,12 @@ def dual_stack_addresses(node: Node) -> tuple[str, ...]:
     return tuple(by_family.values()) if len(by_family) == 2 else ()
 
 
-def parse_endpoint(answer: str) -> tuple[bool, str]:
+def parse_endpoint(output: str) -> Route:
     """Parse the answer to `ENDPOINT`: whether the API server is reached, and the host's address."""
-    parts = sections(answer)
-    return "reached" in parts, parts.text("address")
+    parts = sections(output)
+    return Route(is_reachable="reached" in parts, source_address=parts.text("address"))
 
 
-def parse_flags(answer: str) -> dict[str, str]:
+def parse_flags(output: str) -> dict[str, str]:
     """Parse the answer to `KUBELET_FLAGS`: flag of the kubelet, without dashes -> value."""
-    return {section.words[0]: section.words[1] for section in sections(answer).get("flag", ())}
+    return {section.words[0]: section.words[1] for section in sections(output).get("flag", ())}

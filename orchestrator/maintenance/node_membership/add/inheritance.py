@@ -12,6 +12,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.api_address.facts import kube_vip_interface
 from orchestrator.maintenance.api_address.survey import read_addresses
+from orchestrator.maintenance.node_membership.add.facts import HostProblem
 from orchestrator.maintenance.site.facts import copy_for, take_inventory
 from orchestrator.maintenance.site.survey import list_paths, read_inventory
 from orchestrator.transport.locate import network_address
@@ -22,35 +23,40 @@ _LOST_AND_FOUND = "lost+found"
 
 @dataclass(frozen=True, slots=True)
 class Inheritance:
-    """The site's own static pods and files. The texts may contain secrets."""
+    """Static pods and files that administrators added, such as kube-vip. The manifests may contain secrets."""
 
     pods: Mapping[str, str]  # file name -> manifest
     files: tuple[str, ...]  # the files and directories to copy from the first control plane node
     directories: tuple[str, ...]  # those to create without their contents
-    lacking: Mapping[str, str]  # the file name of each static pod that is not copied -> why
+    skipped_pods: Mapping[str, str]  # the file name of each static pod that is not copied -> why
 
 
 def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, address: str) -> Inheritance:
     """Return what the host with this address gets from the control plane nodes `peers`."""
-    sites = run_all(peers, lambda node: read_inventory(reader, node))
+    inventories = run_all(peers, lambda node: read_inventory(reader, node))
     addresses = {node: network_address(reader.node(node)) for node in peers}
-    by_name = {node: {pod.pod_name: pod for pod in site.pods} for node, site in sites.items()}
-    pods, lacking = {}, {}
-    for name, pod in {name: pod for node in reversed(peers) for name, pod in by_name[node].items()}.items():
-        text, why = copy_for({node: (addresses[node], by_name[node].get(name)) for node in peers}, address)
+    by_name = {node: {pod.pod_name: pod for pod in inventory.pods} for node, inventory in inventories.items()}
+    pods = {}
+    skipped_pods = {}
+    all_pods: dict[str, Manifest] = {}
+    for node in reversed(peers):  # so that the first peer's version of a pod wins
+        all_pods |= by_name[node]
+    for name, pod in all_pods.items():
+        variants = {node: (addresses[node], by_name[node].get(name)) for node in peers}
+        text, why = copy_for(variants, address)
         why = why or _missing_interface(reader, host, pod)
         if not why:
             pods[posixpath.basename(pod.path)] = text
         else:
-            lacking[posixpath.basename(pod.path)] = why
+            skipped_pods[posixpath.basename(pod.path)] = why
 
-    source = sites[peers[0]]
+    source = inventories[peers[0]]
     copied = [pod for pod in source.pods if posixpath.basename(pod.path) in pods]
     # Outside of /etc/kubernetes, a pod may mount what belongs to each host. So nothing is overwritten there.
     wanted = take_inventory(copied, reader.layout(peers[0]).pki).pod_settings
     present = list_paths(reader, host, wanted).existing
     files = (*source.settings, *(path for path in wanted if path not in present))
-    return Inheritance(pods, files, source.directories, lacking)
+    return Inheritance(pods, files, source.directories, skipped_pods)
 
 
 def _missing_interface(reader: ClusterReader, host: str, pod: Manifest) -> str:
@@ -68,10 +74,12 @@ def read_etcd_directory(reader: ClusterReader, host: str) -> tuple[str, tuple[st
     return directory, list_paths(reader, host, [directory] if directory else []).entries.get(directory, ())
 
 
-def etcd_directory_problem(directory: str, entries: Sequence[str]) -> tuple[str, str] | None:
+def etcd_directory_problem(directory: str, entries: Sequence[str]) -> HostProblem | None:
     """Return why kubeadm would reject etcd's data directory, and the remedy."""
     if others := [name for name in entries if name != _LOST_AND_FOUND]:
-        return f"{directory} is not empty: it contains {others[0]}", f"on that host, move everything out of {directory}"
+        return HostProblem(
+            f"{directory} is not empty: it contains {others[0]}", f"on that host, move everything out of {directory}"
+        )
     return None
 
 

@@ -17,8 +17,8 @@ from orchestrator.maintenance.edits.settings import Document, Edit, as_manifest,
 from orchestrator.maintenance.edits.survey import FoundEdits, compare_static_pods, kubeadm_of
 from orchestrator.maintenance.site.facts import ENCRYPTION_FLAG, for_new_node
 
-_SERVER = "kube-apiserver"
-_EXISTING = "--initial-cluster-state=existing"
+_API_SERVER = "kube-apiserver"
+_EXISTING_CLUSTER_FLAG = "--initial-cluster-state=existing"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
         comparison = compare_static_pods(kubeadm_of(reader, node, version, files), files)
     except FactUnreadable as err:
         comparison = FoundEdits(problem=str(err))
-    encrypts = _SERVER in files.manifests and files.manifests[_SERVER].flag(ENCRYPTION_FLAG)
+    encrypts = _API_SERVER in files.manifests and files.manifests[_API_SERVER].flag(ENCRYPTION_FLAG)
     if encrypts and not _will_encrypt(reader, comparison):
         edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
         raise Refused(
@@ -78,18 +78,18 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
 
 
 def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
-    if _SERVER in comparison.with_edits:
-        return bool(as_manifest(_SERVER, comparison.with_edits[_SERVER]).flag(ENCRYPTION_FLAG))
+    if _API_SERVER in comparison.with_edits:
+        return bool(as_manifest(_API_SERVER, comparison.with_edits[_API_SERVER]).flag(ENCRYPTION_FLAG))
     # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.
     server = (load_configuration(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
-    extras = server.get("extraArgs") or ()
-    return any((each.get("name") if isinstance(each, Mapping) else each) == ENCRYPTION_FLAG for each in extras)
+    extra_args = server.get("extraArgs") or ()
+    return any((arg.get("name") if isinstance(arg, Mapping) else arg) == ENCRYPTION_FLAG for arg in extra_args)
 
 
 def _add_cluster_state(pod: Document) -> None:
     """Give etcd the flag that only a joining member has, because patches refer to flags by their position."""
     # Source: kubeadm, `getEtcdCommand`. The flags are sorted by name.
     command = component_container(pod)["command"]
-    names = [word.partition("=")[0] for word in command]
+    names = [arg.partition("=")[0] for arg in command]
     if "--initial-cluster" in names and "--initial-cluster-state" not in names:
-        command.insert(names.index("--initial-cluster") + 1, _EXISTING)
+        command.insert(names.index("--initial-cluster") + 1, _EXISTING_CLUSTER_FLAG)

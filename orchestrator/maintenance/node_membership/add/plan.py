@@ -20,7 +20,8 @@ from orchestrator.maintenance.rolling.steps import TidyHost
 from orchestrator.transport.locate import node_at_destination
 
 KIND = "node-add"
-WORKER, CONTROL_PLANE = "worker", "control-plane"
+WORKER = "worker"
+CONTROL_PLANE = "control-plane"
 ROLES = (WORKER, CONTROL_PLANE)
 
 #: Seconds. Packages may come over a slow link; kubeadm pulls images, and waits up to four minutes for the kubelet and
@@ -90,42 +91,44 @@ def add_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> I
 def prepare_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
     """Yield the steps that install the container runtime and Kubernetes. They do not change the cluster."""
     yield build.step(
-        machine.name, PrepareMachine.Params(**_common(machine, request), files=bool(machine.files)), PREPARE_S
+        machine.name, PrepareMachine.Params(**_common_params(machine, request), files=bool(machine.files)), PREPARE_S
     )
     if machine.files:
-        yield build.step(machine.name, structs.replace(machine.files, **place_of(machine)), STAGE_FILES_S)
+        yield build.step(machine.name, structs.replace(machine.files, **connection_params(machine)), STAGE_FILES_S)
 
 
 def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> Iterator[Step[Any]]:
     """Yield the steps that turn a prepared host into a Ready node."""
-    common, control_plane = _common(machine, request), machine.role == CONTROL_PLANE
+    common = _common_params(machine, request)
+    control_plane = machine.role == CONTROL_PLANE
     join = JoinCluster.Params(**common, taints=request.taints, accept=kubeadm_checks(request.accept))
     yield build.step(machine.name, join, JOIN_S)
     if request.labels:
         yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), FILE_S)
+    control_plane_checks = ("components", "api", "etcd") if control_plane else ()
     gate = HealthGate.Params(
-        checks=("node", *(("components", "api", "etcd") if control_plane else ()), "daemons", "kubelet", "pods"),
+        checks=("node", *control_plane_checks, "daemons", "kubelet", "pods"),
         version=request.version,
         control_planes=(*request.control_planes, machine.name) if control_plane else request.control_planes,
         lasts_s=LASTS_S if control_plane else 0.0,
         noted="",
-        **place_of(machine),
+        **connection_params(machine),
     )
     yield build.step(machine.name, gate, GATE_S)
-    yield build.step(machine.name, TidyHost.Params(**place_of(machine)), FILE_S)
+    yield build.step(machine.name, TidyHost.Params(**connection_params(machine)), FILE_S)
 
 
-def place_of(machine: NewMachine) -> dict[str, Any]:
+def connection_params(machine: NewMachine) -> dict[str, Any]:
     """Return how the host is reached while there is no Node object."""
     return {"address": machine.address, "provider": node_at_destination(machine.name, machine.host).provider_id}
 
 
-def _common(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
+def _common_params(machine: NewMachine, request: AddRequest) -> dict[str, Any]:
     return {
         "version": request.version,
         "control_planes": request.control_planes,
         "control_plane": machine.role == CONTROL_PLANE,
-        **place_of(machine),
+        **connection_params(machine),
     }
 
 
@@ -136,15 +139,16 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """
     build = PlanBuilder(of_run=run)
     begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in history]
-    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}
-    if begun and serving >= {step.node for step in begun}:
+    joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}
+    if begun and all(step.node in joined for step in begun):
         names = [step.node for step in begun]
         raise Refused(
             f"{run} has finished, and cannot be undone: {', '.join(names)} joined the cluster",
             remedy=suggest.orchestrator("node remove", *names),
         )
     for step in reversed(begun):
-        if step.node not in serving:
+        if step.node not in joined:
+            # The undo step takes the same parameters as the step that prepared the host.
             params = {
                 name: getattr(step.params, name) for name in UndoMachine.Params.__struct_fields__ if name != "of_run"
             }

@@ -15,22 +15,22 @@ if [ -z "$version" ]; then prepare_for_binaries "$release"; fi
 # A containerd that is older than the settings ignores them (1.6), or does not start with them. A package may bring
 # settings that switch CRI off, so a file is always written.
 # Source: containerd, `docs/ops.md`; Kubernetes' documentation, "Container Runtimes"; seen with 1.6.20 and 1.7.24.
-format() { sed -n 's/^version *= *\([0-9]*\).*/\1/p'; }
-readable() {
-  now=$(containerd config default | format) new=$(format < "$1")
-  [ "${new:-1}" -le "${now:-1}" ] && containerd --config "$1" config dump > /dev/null 2>&1
+config_version() { sed -n 's/^version *= *\([0-9]*\).*/\1/p'; }
+containerd_accepts() {
+  supported=$(containerd config default | config_version) required=$(config_version < "$1")
+  [ "${required:-1}" -le "${supported:-1}" ] && containerd --config "$1" config dump > /dev/null 2>&1
 }
-[ -e "$cluster/config.toml" ] && readable "$cluster/config.toml" || mv -f -- "$cluster/plain.toml" "$cluster/config.toml"
+[ -e "$cluster/config.toml" ] && containerd_accepts "$cluster/config.toml" || mv -f -- "$cluster/plain.toml" "$cluster/config.toml"
 put "$cluster/config.toml" /etc/containerd/config.toml
 mkdir -p "$pods"
 systemctl daemon-reload
 use_containerd_config
 systemctl enable --quiet containerd kubelet
 systemctl restart containerd
-n=0
+attempts=0
 until ctr plugins ls 2> /dev/null | grep -q 'grpc\.v1 *cri .*ok'; do
-  n=$((n + 1))
-  [ "$n" -lt 120 ] || { echo "containerd's CRI plugin is not running: see journalctl -u containerd" >&2; exit 6; }
+  attempts=$((attempts + 1))
+  [ "$attempts" -lt 120 ] || { echo "containerd's CRI plugin is not running: see journalctl -u containerd" >&2; exit 6; }
   sleep 0.5
 done
 rm -rf -- "$added/cluster" "$added/cluster.tar"

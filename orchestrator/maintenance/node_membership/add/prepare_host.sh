@@ -11,7 +11,7 @@ family=$(os_family)
 require_own "$added"
 rm -rf -- "$cluster"; mkdir -m 700 -- "$cluster"
 # Small installations of RHEL have no tar.
-command -v tar > /dev/null || noted patient dnf install -y tar
+command -v tar > /dev/null || record_installed patient dnf install -y tar
 tar --extract --file="$added/cluster.tar" --directory="$cluster"
 
 # The first boot of a new machine installs packages, and sets its name and network, while SSH already responds.
@@ -70,8 +70,8 @@ if [ "$(getenforce 2> /dev/null)" = Enforcing ] && ! grep -q -s Enforcing "$clus
   setenforce 0
 fi
 
-# All but the main settings of the runtime: those wait until its version is known, and then dpkg has nothing to ask.
-# A run of an earlier release has them among the other files.
+# Install all files except containerd's config.toml. It waits until the version is known, which avoids a dpkg prompt.
+# A run of an earlier release has it among the other files.
 mv -- "$cluster/files/etc/containerd/config.toml" "$cluster/config.toml" 2> /dev/null || true
 save /etc/containerd/config.toml
 put_all "$cluster/files"

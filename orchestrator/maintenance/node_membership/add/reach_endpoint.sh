@@ -1,3 +1,4 @@
+# Print whether this host can connect to the API server, and its source address on that route.
 # $1 the name or address of the API server; $2 its port
 # Source: bash(1), "Redirections": /dev/tcp/HOST/PORT. A bare host may have no other program that connects.
 . ./cluster/facts/frame.sh

@@ -9,8 +9,10 @@ import secrets
 import string
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
+
+import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
@@ -59,7 +61,7 @@ from orchestrator.transport.locate import network_address
 
 SHORT_S = 60.0
 #: How often a booting host is checked. One check waits up to 20 s.
-BOOT_QUESTIONS = 15
+MAX_BOOT_CHECKS = 15
 
 CLAIM = script(__file__, "claim_machine.sh")
 PREPARE = script(__file__, "prepare.sh")
@@ -68,8 +70,8 @@ UNDO = script(__file__, "undo.sh")
 #: These run on a control plane node.
 SETTINGS = script(__file__, "collect_settings.sh")
 CERTIFICATES = script(__file__, "collect_certificates.sh")
-OPEN = script(__file__, "create_token.sh")
-CLOSE = script(__file__, "delete_token.sh")
+CREATE_TOKEN = script(__file__, "create_token.sh")
+DELETE_TOKEN = script(__file__, "delete_token.sh")
 
 
 class AddParams(StepParams, frozen=True, kw_only=True):
@@ -96,51 +98,52 @@ class PrepareMachine(Converge):
         files: bool = False  # binaries follow, so no Kubernetes package is installed
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        own: bool  # this plan has claimed the host
+        claimed: bool = msgspec.field(name="own")  # this plan has claimed the host
         prepared: bool
         occupied: list[str]  # what shows that the host is in use
         enforcing: bool  # SELinux is enforcing
         family: str  # its package manager
-        trace: str  # the `JobStatus.state` of the installation
+        job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of the installation
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         state = parse_machine(step.node, reader.ask(step.node, MACHINE, step.params.plan))
         return self.Facts(
-            own=state.own,
+            claimed=state.claimed,
             prepared=state.prepared,
             occupied=list(state.occupied),
             enforcing=state.enforcing,
             family=state.family,
-            trace=job_status(reader, step).state,
+            job_state=job_status(reader, step).state,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked on a host that is in use."""
         if facts.prepared:
             return Done("installed")
-        if not facts.own and facts.occupied:
+        if not facts.claimed and facts.occupied:
             return Blocked(f"{step.node} is in use: found {', '.join(facts.occupied)}", _OTHER_HOST)
-        more = "the kubelet's unit" if step.params.files else f"Kubernetes {step.params.version}"
+        software = "the kubelet's unit" if step.params.files else f"Kubernetes {step.params.version}"
         selinux = "; SELinux gets the same mode as on the control plane" if facts.enforcing else ""
-        return Needed(f"install containerd and {more}{selinux}", again=True)
+        return Needed(f"install containerd and {software}{selinux}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        p, version = step.params, target_version(step)
-        if facts.trace != "running":
-            if not facts.own:
+        params = step.params
+        version = target_version(step)
+        if facts.job_state != "running":
+            if not facts.claimed:
                 _check_machine(writer, step)
             run.guard()
             _claim(writer, step)
-            control_plane = p.control_planes[0]
-            cluster = parse_cluster(control_plane, writer.ask(control_plane, CLUSTER, token_id(step), step.node))
-            traits = {"files": p.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.swap}
+            control_plane = params.control_planes[0]
+            cluster = _read_cluster(writer, step)
+            traits = {"files": params.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.swap}
             collect = invocation(SETTINGS, minor=minor(version), traits=[name for name, has in traits.items() if has])
             done = run_command(writer, control_plane, collect, timeout_s=SHORT_S, private=True)
-            _write(writer, step, f"/var/lib/orchestrator/{p.plan}/added/cluster.tar", done.stdout)
-        if p.files:
-            argv = invocation(PREPARE, plan=p.plan, version="", release=str(version))
+            _write(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", done.stdout)
+        if params.files:
+            argv = invocation(PREPARE, plan=params.plan, version="", release=str(version))
         else:
-            argv = invocation(PREPARE, plan=p.plan, version=pattern(version))
+            argv = invocation(PREPARE, plan=params.plan, version=pattern(version))
         done = _run_to_end(writer, step, argv, run)
         _check_passwords(step, done)
         remedy = f"check {SOURCES.get(facts.family, FILES).checks} on {step.node}, then resume or undo the run"
@@ -150,9 +153,15 @@ class PrepareMachine(Converge):
         check_result(writer.host(step.node), done, remedy=remedy)
 
 
+def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
+    """Read the cluster's settings, and whether the step's token and node exist, on the first control plane node."""
+    control_plane = step.params.control_planes[0]
+    return parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
+
+
 def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
     """Read a host's state, and wait until it has finished booting."""
-    for _ in range(BOOT_QUESTIONS):
+    for _ in range(MAX_BOOT_CHECKS):
         state = parse_machine(host, reader.ask(host, MACHINE, plan))
         if not state.booting:
             break
@@ -161,23 +170,25 @@ def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
 
 def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> None:
     """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
-    p, control_plane = step.params, step.params.control_planes[0]
-    cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
+    params = step.params
+    cluster = _read_cluster(reader, step)
     # The accepted checks are only known to the next step, which applies them.
-    needs = RoleNeeds(target_version(step), p.control_plane, accept=("SystemVerification",), files=p.files)
+    needs = RoleNeeds(target_version(step), params.control_plane, accept=("SystemVerification",), files=params.files)
     nodes = [node.name for node in reader.nodes()]
-    if problem := machine_problem(read_machine(reader, step.node, p.plan), nodes, cluster, needs):
-        raise Refused(f"{step.node}: {problem[0]}", remedy=problem[1])
+    if problem := machine_problem(read_machine(reader, step.node, params.plan), nodes, cluster, needs):
+        raise Refused(f"{step.node}: {problem.text}", remedy=problem.remedy)
 
 
 def _check_passwords(step: Step[PrepareMachine.Params], done: Completed) -> None:
     """Raise an error with the apt source that requires a password. Passwords are not copied from other hosts."""
     # Source: apt_auth.conf(5).
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
-    last = output.rpartition("Building dependency tree")[2]  # an installation had begun: it did without the source
-    refused = re.search(r"Failed to fetch (\S+)\s+401\s", last) if done.rc else None
+    # An earlier 401 does not count if apt went on to install without that source.
+    last_attempt = output.rpartition("Building dependency tree")[2]
+    refused = re.search(r"Failed to fetch (\S+)\s+401\s", last_attempt) if done.rc else None
     if refused:
-        source, control_plane = urlsplit(refused[1]).hostname, step.params.control_planes[0]
+        source = urlsplit(refused[1]).hostname
+        control_plane = step.params.control_planes[0]
         raise CommandFailed(
             f"{step.node}: the apt source {source} requires a password (401 Unauthorized)",
             remedy=f"on {control_plane}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
@@ -209,22 +220,21 @@ class JoinCluster(Converge):
         joined: bool
         token: bool  # the step's bootstrap token exists
         node: bool  # the cluster has a node with this name
-        lacking: list[str]  # the etcd members that are not healthy
-        trace: str  # the `JobStatus.state` of `kubeadm join`
+        etcd_problems: list[str] = msgspec.field(name="lacking")  # the etcd members that are not healthy
+        job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of `kubeadm join`
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        p = step.params
-        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
-        control_plane = p.control_planes[0]
-        cluster = parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
-        _, lacking = _members(reader, step) if p.control_plane else ((), ())
+        params = step.params
+        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, params.plan))
+        cluster = _read_cluster(reader, step)
+        etcd_problems = _read_membership(reader, step).problems if params.control_plane else ()
         return self.Facts(
             joining=machine.joining,
             joined=machine.joined,
             token=cluster.token,
             node=cluster.node,
-            lacking=list(lacking),
-            trace=job_status(reader, step).state,
+            etcd_problems=list(etcd_problems),
+            job_state=job_status(reader, step).state,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -235,8 +245,8 @@ class JoinCluster(Converge):
             return Needed("its kubelet has not registered yet")
         if facts.node and not facts.joining:
             return Blocked(f"a node named {step.node} already exists", _OTHER_HOST)
-        if facts.lacking and facts.trace != "running":
-            why = f"etcd cannot accept a new member: {'; '.join(facts.lacking)}"
+        if facts.etcd_problems and facts.job_state != "running":
+            why = f"etcd cannot accept a new member: {'; '.join(facts.etcd_problems)}"
             return Blocked(why, f"check `{suggest.orchestrator('etcd status')}` and fix etcd, then resume")
         return Needed(f"as a {'control plane node' if step.params.control_plane else 'worker'}", again=True)
 
@@ -244,54 +254,58 @@ class JoinCluster(Converge):
         run.guard()
         try:
             if not facts.joined:
-                if facts.trace != "running":
-                    self._open(writer, step, facts)
+                if facts.job_state != "running":
+                    self._prepare_join(writer, step, facts)
                 done = _run_to_end(writer, step, invocation(JOIN, plan=step.params.plan), run)
                 _check_kubeadm(writer, step, done)
         except BaseException:
             with suppress(OrchestratorError):  # the token expires in minutes; `resume` and `undo` also delete it
-                _close(writer, step)
+                _delete_token(writer, step)
             raise
-        _close(writer, step)
+        _delete_token(writer, step)
 
-    def _open(self, writer: ClusterWriter, step: Step[Params], facts: Facts) -> None:
+    def _prepare_join(self, writer: ClusterWriter, step: Step[Params], facts: Facts) -> None:
         """Create the token, and write kubeadm's configuration to the host's tmpfs."""
-        p, identity = step.params, token_id(step)
+        params = step.params
+        public_id = token_id(step)
         _claim(writer, step)
         if facts.joining:  # kubeadm starts over, and the member's data is gone
             _remove_members(writer, step)
-        control_plane = p.control_planes[0]
+        control_plane = params.control_planes[0]
         drop_cached_facts(writer, control_plane)
-        cluster = parse_cluster(control_plane, writer.ask(control_plane, CLUSTER, identity, step.node))
+        cluster = _read_cluster(writer, step)
         secret = "".join(secrets.choice(string.ascii_lowercase + string.digits) for _ in range(16))
-        argv = invocation(OPEN, token_id=identity, delete_node=step.node if facts.joining else "")
+        argv = invocation(CREATE_TOKEN, token_id=public_id, delete_node=step.node if facts.joining else "")
         run_command(writer, control_plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
         flags = read_kubelet_flags(writer, step.node, control_plane, cluster)
-        pins = _pins(cluster.ca_pem)
-        settings = join_configuration(step, f"{identity}.{secret}", cluster.endpoint, pins, flags)
-        files = _control_plane_files(writer, step, settings) if p.control_plane else {}
+        ca_cert_hashes = _ca_cert_hashes(cluster.ca_pem)
+        settings = join_configuration(step, f"{public_id}.{secret}", cluster.endpoint, ca_cert_hashes, flags)
+        files = _control_plane_files(writer, step, settings) if params.control_plane else {}
         # The keys of the cluster come last, so that they do not stay on a host because something else has failed.
         for name, content in {"join.yaml": json.dumps(settings).encode(), **files}.items():
-            _write(writer, step, f"/run/orchestrator-{p.plan}/{name}", content)
+            _write(writer, step, f"/run/orchestrator-{params.plan}/{name}", content)
 
 
 def _control_plane_files(
     writer: ClusterWriter, step: Step[JoinCluster.Params], settings: dict[str, Any]
 ) -> dict[str, bytes]:
     """Return the other files that join.sh needs for a control plane node, and add what that takes to `settings`."""
-    p = step.params
+    params = step.params
     directory, entries = inheritance.read_etcd_directory(writer, step.node)
+    # kubeadm requires an empty directory, but a mount point with only lost+found is fine.
     if entries and not inheritance.etcd_directory_problem(directory, entries):
         settings["nodeRegistration"]["ignorePreflightErrors"].append(inheritance.directory_check(directory))
-    site = inheritance.read_inheritance(writer, p.control_planes, step.node, p.address)
-    files = {f"pods/{name}": text.encode() for name, text in site.pods.items()}
-    source = p.control_planes[0]
-    edits = read_manual_edits(writer, source, p.version)
-    if patches := edits.patches(network_address(writer.node(source)), p.address):
+    inherited = inheritance.read_inheritance(writer, params.control_planes, step.node, params.address)
+    files = {f"pods/{name}": text.encode() for name, text in inherited.pods.items()}
+    source = params.control_planes[0]
+    edits = read_manual_edits(writer, source, params.version)
+    if patches := edits.patches(network_address(writer.node(source)), params.address):
         files |= {f"patches/{name}": text.encode() for name, text in patches.items()}
-        settings["patches"] = {"directory": f"/run/orchestrator-{p.plan}/patches"}
-    lines = [*(f"copy {path}\n" for path in site.files), *(f"create {path}\n" for path in site.directories)]
-    argv, stdin = invocation(CERTIFICATES), "".join(lines).encode()
+        settings["patches"] = {"directory": f"/run/orchestrator-{params.plan}/patches"}
+    lines = [f"copy {path}\n" for path in inherited.files]
+    lines += [f"create {path}\n" for path in inherited.directories]
+    argv = invocation(CERTIFICATES)
+    stdin = "".join(lines).encode()
     shared = run_command(writer, source, argv, stdin=stdin, timeout_s=SHORT_S, private=True)
     return {**files, "certificates.tar": shared.stdout}
 
@@ -323,25 +337,32 @@ def _check_kubeadm(writer: ClusterWriter, step: Step[JoinCluster.Params], done: 
 
 
 def join_configuration(
-    step: Step[JoinCluster.Params], token: str, endpoint: str, pins: Sequence[str], flags: Mapping[str, str]
+    step: Step[JoinCluster.Params], token: str, endpoint: str, ca_cert_hashes: Sequence[str], flags: Mapping[str, str]
 ) -> dict[str, Any]:
     """Return kubeadm's JoinConfiguration, with flags for the kubelet."""
     # Source: kubeadm, `v1beta4`, which is there since 1.31 and takes flags as a list, and `v1beta3`.
-    p, new = step.params, target_version(step).line >= (1, 31)
-    taints = [*(["node-role.kubernetes.io/control-plane:NoSchedule"] if p.control_plane else []), *p.taints]
-    return {
-        "apiVersion": f"kubeadm.k8s.io/{'v1beta4' if new else 'v1beta3'}",
+    params = step.params
+    is_v1beta4 = target_version(step).line >= (1, 31)
+    taints = list(params.taints)
+    if params.control_plane:
+        taints.insert(0, "node-role.kubernetes.io/control-plane:NoSchedule")
+    configuration: dict[str, Any] = {
+        "apiVersion": f"kubeadm.k8s.io/{'v1beta4' if is_v1beta4 else 'v1beta3'}",
         "kind": "JoinConfiguration",
-        "discovery": {"bootstrapToken": {"apiServerEndpoint": endpoint, "token": token, "caCertHashes": list(pins)}},
+        "discovery": {
+            "bootstrapToken": {"apiServerEndpoint": endpoint, "token": token, "caCertHashes": list(ca_cert_hashes)}
+        },
         "nodeRegistration": {
             "name": step.node,
             "criSocket": "unix:///run/containerd/containerd.sock",
             "taints": [_taint(text) for text in dict.fromkeys(taints)],
-            "ignorePreflightErrors": list(p.accept),
-            "kubeletExtraArgs": [{"name": n, "value": v} for n, v in flags.items()] if new else dict(flags),
+            "ignorePreflightErrors": list(params.accept),
+            "kubeletExtraArgs": [{"name": n, "value": v} for n, v in flags.items()] if is_v1beta4 else dict(flags),
         },
-        **({"controlPlane": {"localAPIEndpoint": {"advertiseAddress": p.address}}} if p.control_plane else {}),
     }
+    if params.control_plane:
+        configuration["controlPlane"] = {"localAPIEndpoint": {"advertiseAddress": params.address}}
+    return configuration
 
 
 def _taint(text: str) -> dict[str, str]:
@@ -350,7 +371,7 @@ def _taint(text: str) -> dict[str, str]:
     return {"key": key, "value": value, "effect": effect}
 
 
-def _pins(ca: str) -> list[str]:
+def _ca_cert_hashes(ca: str) -> list[str]:
     """Return the hashes of the public keys. Source: kubeadm, `--discovery-token-ca-cert-hash`: of the key in DER."""
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
 
@@ -383,8 +404,8 @@ class LabelNode(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        words = ["label", "--overwrite", "node", step.node, *step.params.labels]
-        argv = invocation(script(__file__, "run_kubectl.sh"), arguments=words)
+        args = ["label", "--overwrite", "node", step.node, *step.params.labels]
+        argv = invocation(script(__file__, "run_kubectl.sh"), arguments=args)
         run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)
 
 
@@ -398,32 +419,34 @@ class UndoMachine(Converge):
         """The host."""
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        own: bool  # the plan has claimed the host
+        claimed: bool = msgspec.field(name="own")  # the plan has claimed the host
         joining: bool  # kubeadm has been started there
         node: bool
         pods: list[str]  # the workloads' pods on the node
         token: bool  # the bootstrap token exists
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        p, node = step.params, find_node(reader, step.node)
-        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, p.plan))
-        control_plane = p.control_planes[0]
+        params = step.params
+        node = find_node(reader, step.node)
+        machine = parse_machine(step.node, reader.ask(step.node, MACHINE, params.plan))
         pods = reader.pods_on(step.node).pods if node else ()
         return self.Facts(
-            own=machine.own,
+            claimed=machine.claimed,
             joining=machine.joining,
             node=node is not None,
             pods=[
                 pod.key
                 for pod in pods
-                if not (pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _OWN_PODS))
+                if not (
+                    pod.finished or pod.mirror or (pod.controller and pod.controller.kind in _NODE_BOUND_CONTROLLERS)
+                )
             ],
-            token=parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node)).token,
+            token=_read_cluster(reader, step).token,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node runs workloads."""
-        if not facts.own and not facts.token:
+        if not facts.claimed and not facts.token:
             return Done("the host is clean")
         if facts.joining and facts.pods:
             return Blocked(
@@ -435,35 +458,42 @@ class UndoMachine(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        _close(writer, step)
+        _delete_token(writer, step)
         _remove_members(writer, step)
-        argv, remedy = invocation(UNDO, plan=step.params.plan), f"fix that on {step.node}, then try again"
+        argv = invocation(UNDO, plan=step.params.plan)
+        remedy = f"fix that on {step.node}, then try again"
         run_command(writer, step.node, argv, timeout_s=step.timeout_s or 0.0, remedy=remedy)
         if facts.joining:
-            _close(writer, step, node=step.node)
+            _delete_token(writer, step, delete_node=step.node)
 
 
 _OTHER_HOST = "use a fresh host; to clean a former node, run `kubeadm reset` and remove /etc/kubernetes"
 #: Controllers whose pods do not move. Source: the owner of a static pod's mirror is its node.
-_OWN_PODS = ("DaemonSet", "Node")
+_NODE_BOUND_CONTROLLERS = ("DaemonSet", "Node")
 
 
-def _members(reader: ClusterReader, step: Step[Any]) -> tuple[tuple[int, ...], tuple[str, ...]]:
-    """Return the IDs of the node's own etcd members, and why etcd would reject a new one."""
+class _Membership(NamedTuple):
+    """The etcd cluster, as it concerns a joining node."""
+
+    member_ids: tuple[int, ...]  # of the node's members, such as those from an earlier attempt
+    problems: tuple[str, ...]  # why etcd would reject a new member
+
+
+def _read_membership(reader: ClusterReader, step: Step[Any]) -> _Membership:
     facts = read_members(reader, step.params.control_planes)
     if not facts.members:
-        return (), (("no member responds",) if facts.stacked else ())
+        return _Membership(member_ids=(), problems=("no member responds",) if facts.stacked else ())
     address = step.params.address
     peer = f"https://[{address}]:2380" if ":" in address else f"https://{address}:2380"
-    own = tuple(m.id for m in members_of_node(facts.members, step.node, [peer]))
-    return own, unhealthy_members(facts, [f"{m:x}" for m in own])
+    member_ids = tuple(member.id for member in members_of_node(facts.members, step.node, [peer]))
+    return _Membership(member_ids, unhealthy_members(facts, [f"{member_id:x}" for member_id in member_ids]))
 
 
 def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
     """Remove what an attempt to join left in the list of etcd's members."""
     if not step.params.control_plane:
         return
-    for member in _members(writer, step)[0]:
+    for member in _read_membership(writer, step).member_ids:
         argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
         remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
         run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
@@ -487,7 +517,7 @@ def _write(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) ->
     writer.host(step.node).write(path, content, mode=0o600, owner="root:root", timeout_s=SHORT_S)
 
 
-def _close(writer: ClusterWriter, step: Step[Any], node: str = "") -> None:
+def _delete_token(writer: ClusterWriter, step: Step[Any], *, delete_node: str = "") -> None:
     """Delete the token, and the Node object if it is named."""
-    argv = invocation(CLOSE, token_id=token_id(step), delete_node=node)
+    argv = invocation(DELETE_TOKEN, token_id=token_id(step), delete_node=delete_node)
     run_command(writer, step.params.control_planes[0], argv, timeout_s=SHORT_S)

@@ -1,4 +1,5 @@
 # Return the host to its previous state. The mark is removed last, so that a killed script starts over.
+# paths.sh describes the files in `$added`.
 # Parameters: plan
 . ./maintenance/node_membership/add/machine.sh
 . ./maintenance/host_updates/os_family.sh
@@ -44,7 +45,7 @@ find /etc/containerd /etc/systemd/system/containerd.service.d -depth -type d -em
 systemctl daemon-reload
 [ ! -e "$added/enforcing" ] || setenforce 1
 ! grep -q -E '/ca-(certificates|trust)/' "$added/files" || trust_cas
-if [ -e "$added/swaps" ]; then while read -r place; do swapon "$place" || true; done < "$added/swaps"; fi
+if [ -e "$added/swaps" ]; then while read -r device; do swapon "$device" || true; done < "$added/swaps"; fi
 [ "$family" != apt ] || xargs -r apt-mark hold < "$added/held" >&2
 systemctl try-restart containerd 2> /dev/null || true
 rm -rf -- "$secrets"

@@ -63,9 +63,9 @@ def shortfalls(owners: Iterable[PoolOwner], pods: Iterable[Pod], removed: Collec
         spec = owner.spec
         for pool in filter(None, (spec, spec.metadata_pool, spec.data_pool, *(spec.data_pools or ()))):
             domain = pool.failure_domain or "host"
-            left = _count_domains(staying, domain)
-            if left < min(pool.domains_needed, _count_domains(osds, domain)):
-                yield f"{owner.metadata.name} ({left} of {pool.domains_needed} {domain}s)"
+            remaining = _count_domains(staying, domain)
+            if remaining < min(pool.domains_needed, _count_domains(osds, domain)):
+                yield f"{owner.metadata.name} ({remaining} of {pool.domains_needed} {domain}s)"
 
 
 def _count_domains(osds: Collection[Pod], domain: str) -> int:

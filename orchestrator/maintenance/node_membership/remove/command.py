@@ -43,7 +43,7 @@ from orchestrator.maintenance.node_membership.remove.steps import (
     DeleteSiteFiles,
     LeaveEtcd,
     ResetHost,
-    ask_api_servers,
+    check_api_servers,
     repair_api_hint,
 )
 from orchestrator.maintenance.rolling import safeguards
@@ -75,14 +75,14 @@ def prepare(
     app.machines.add_nodes(nodes)
     removed = [node for node in nodes if node.name in names]
     staying = [node for node in nodes if node.name not in names]
-    targets, warnings = _control_planes(app, removed, staying, say)
+    targets, warnings = _check_control_planes(app, removed, staying, say)
     say(f"Checking {', '.join(names)}")
     for node in removed:
         _check_host(reader, node, unreachable=unreachable)
         if unreachable:
-            _refuse_second_start(reader, node)
+            _refuse_unfenced(reader, node)
         else:
-            _refuse_homeless(reader, node, staying, request, app.clock.wall())
+            _refuse_unschedulable_pods(reader, node, staying, request, app.clock.wall())
     if targets and not unreachable:
         address = find_address(reader, [node.name for node in nodes if node.control_plane], app.session.server)
         _refuse_last_holder(address, names)
@@ -92,7 +92,7 @@ def prepare(
             files, notes = find_site_files(reader, control_plane, [node.name for node in staying if node.control_plane])
             targets[control_plane] = replace(targets[control_plane], files=files)
             warnings += notes
-    ordered = [replace(targets.get(name, RemoveTarget(name)), answers=not unreachable) for name in names]
+    ordered = [replace(targets.get(name, RemoveTarget(name)), reachable=not unreachable) for name in names]
     replicas = forecast_replicas(reader, request.safeguards.checks, names)
     warnings += replicas.warnings
     if replicas.failing_checks:
@@ -113,13 +113,16 @@ def summary(plan: Plan, cluster: str) -> str:
         steps.append(f"Disable keepalived ({', '.join(disabled)})")
     if is_reachable:
         steps.append("Clean the host with kubeadm reset")
-        if files := dict.fromkeys(path for step in plan.steps_of(DeleteSiteFiles.Params) for path in step.params.files):
+        files: list[str] = []
+        for deletion in plan.steps_of(DeleteSiteFiles.Params):
+            files += [path for path in deletion.params.files if path not in files]
+        if files:
             steps.append("\n     ".join(["Delete these files, which a remaining node also has:", *files]))
         steps.append("Delete the Node object")
     else:
         steps.append("Delete the Node object and its pods; the host is not reset")
     accepted = [] if is_reachable else [UNREACHABLE]
-    for drain in list(plan.steps_of(DrainParams))[:1]:
+    if drain := next(plan.steps_of(DrainParams), None):  # all drains have the same flags
         accepted += [f"{AT_RISK}={subject}" for subject in drain.params.despite]
     lines = [f"Cluster {cluster}: permanently remove {', '.join(nodes)}"]
     if len(nodes) > 1:
@@ -134,11 +137,12 @@ def summary(plan: Plan, cluster: str) -> str:
 # ---- control plane nodes --------------------------------------------------------------------------------------------
 
 
-def _control_planes(
+def _check_control_planes(
     app: Connection, removed: Sequence[Node], staying: Sequence[Node], say: Callable[[str], None]
 ) -> tuple[dict[str, RemoveTarget], list[str]]:
     """Return the control plane nodes to remove, with their etcd members, and warnings."""
-    control_planes, others = [n for n in removed if n.control_plane], [n.name for n in staying if n.control_plane]
+    control_planes = [node for node in removed if node.control_plane]
+    others = [node.name for node in staying if node.control_plane]
     if not control_planes:
         return {}, []
     named = ", ".join(node.name for node in control_planes)
@@ -156,28 +160,32 @@ def _control_planes(
                 remedy="move that address to another control plane node or a load balancer first",
             )
     say(f"Checking {', '.join(others)}, and which API server each kubelet uses")
-    _refuse_kubelets_servers(app.reader, control_planes, [node.name for node in staying])
-    facts = _read_others(app.reader, others)
-    targets, gone = {}, []
+    _refuse_api_servers_in_use(app.reader, control_planes, [node.name for node in staying])
+    facts = _read_remaining_members(app.reader, others)
+    targets = {}
+    removed_ids = []
     for node in control_planes:
-        own = [m for m in facts.members if _belongs(m, node)]
-        gone += [f"{m.id:x}" for m in own]
-        if own and (why := lacks_quorum_after(facts, gone)):
+        members = [member for member in facts.members if _is_member_of(member, node)]
+        removed_ids += [f"{member.id:x}" for member in members]
+        if members and (why := lacks_quorum_after(facts, removed_ids)):
             raise Refused(
                 f"{node.name} cannot leave etcd: {why}", remedy=f"fix etcd first: {suggest.orchestrator('etcd status')}"
             )
-        peers = tuple(url for m in own for url in m.peer_urls)
-        targets[node.name] = RemoveTarget(node.name, node.name, peers, tuple(f"{m.id:x}" for m in own))
-    return targets, _tolerance(facts, gone) if gone else []
+        peers = tuple(url for member in members for url in member.peer_urls)
+        targets[node.name] = RemoveTarget(
+            node.name, member=node.name, peers=peers, ids=tuple(f"{member.id:x}" for member in members)
+        )
+    warnings = _fault_tolerance_warnings(facts, removed_ids) if removed_ids else []
+    return targets, warnings
 
 
 def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:
     """Refuse if no remaining node could hold the API's address."""
     if address is None:
         return
-    able = dict.fromkeys((*address.holders, *address.managers))
+    candidates = dict.fromkeys((*address.holders, *address.managers))
     unmanaged = [node for node in address.holders if node in removed and node not in address.managers]
-    if not unmanaged and any(node not in removed for node in able):
+    if not unmanaged and any(node not in removed for node in candidates):
         return
     if unmanaged:
         raise Refused(
@@ -186,18 +194,19 @@ def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> N
         )
     manager = next(iter(address.managers.values()))
     raise Refused(
-        f"no remaining node could hold the API's address {address.address}: {manager} only runs on {', '.join(able)}",
+        f"no remaining node could hold the API's address {address.address}: "
+        f"{manager} only runs on {', '.join(candidates)}",
         remedy=f"first set up {manager} for that address on a control plane node that stays",
     )
 
 
-def _refuse_kubelets_servers(reader: ClusterReader, control_planes: Sequence[Node], staying: Sequence[str]) -> None:
+def _refuse_api_servers_in_use(reader: ClusterReader, control_planes: Sequence[Node], staying: Sequence[str]) -> None:
     """Refuse if remaining kubelets use one of these API servers: a kubelet keeps the address that it joined with."""
     answers = attempt_all(staying, lambda name: sections(reader.ask(name, SERVER)).text("server").strip())
     servers = {answer.item: urlsplit(answer.value).hostname for answer in answers if answer.value}
     for control_plane in control_planes:
-        own = {control_plane.name, *(address.address for address in control_plane.addresses)}
-        if users := [name for name, server in servers.items() if server in own]:
+        addresses = {control_plane.name, *(address.address for address in control_plane.addresses)}
+        if users := [name for name, server in servers.items() if server in addresses]:
             raise Refused(
                 f"{count(len(users), 'kubelet')} would lose the API, because /etc/kubernetes/kubelet.conf points to "
                 f"{control_plane.name} on {', '.join(users[:5])}",
@@ -205,12 +214,12 @@ def _refuse_kubelets_servers(reader: ClusterReader, control_planes: Sequence[Nod
             )
 
 
-def _read_others(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
+def _read_remaining_members(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
     """Read etcd's members from the remaining control plane nodes. One of them needs a working API server."""
-    why, answering = ask_api_servers(reader, names)
-    if why:
-        raise Refused(why, remedy=repair_api_hint())
-    facts = read_members(reader, answering)
+    servers = check_api_servers(reader, names)
+    if servers.problem:
+        raise Refused(servers.problem, remedy=repair_api_hint())
+    facts = read_members(reader, servers.reachable_hosts)
     if facts.stacked and not facts.members:
         raise Refused(
             "cannot list the etcd members: none responds on the remaining control plane nodes, or quorum is lost",
@@ -219,19 +228,19 @@ def _read_others(reader: ClusterReader, names: Sequence[str]) -> EtcdFacts:
     return facts
 
 
-def _belongs(member: Member, node: Node) -> bool:
+def _is_member_of(member: Member, node: Node) -> bool:
     """Return whether a member is the node's. A learner has no name before it starts."""
     # Source: kubeadm 1.37, `GetEtcdPodSpec`: the name of a member is that of its node.
     addresses = {address.address for address in node.addresses}
     return member.name == node.name or any(urlsplit(url).hostname in addresses for url in member.peer_urls)
 
 
-def _tolerance(facts: EtcdFacts, gone: Sequence[str]) -> list[str]:
+def _fault_tolerance_warnings(facts: EtcdFacts, removed_ids: Sequence[str]) -> list[str]:
     """Warn if etcd will not survive the loss of a member."""
-    left = [m.label for m in facts.members if not m.learner and f"{m.id:x}" not in gone]
-    if len(left) - 1 >= quorum(len(left)):
+    voters = [member.label for member in facts.members if not member.learner and f"{member.id:x}" not in removed_ids]
+    if len(voters) - 1 >= quorum(len(voters)):
         return []
-    return [f"etcd will have {count(len(left), 'member')} ({', '.join(left)}): if one fails, the API goes down"]
+    return [f"etcd will have {count(len(voters), 'member')} ({', '.join(voters)}): if one fails, the API goes down"]
 
 
 # ---- hosts and pods -------------------------------------------------------------------------------------------------
@@ -265,12 +274,12 @@ def _check_host(reader: ClusterReader, node: Node, *, unreachable: bool) -> None
         raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that installed it")
 
 
-def _refuse_second_start(reader: ClusterReader, node: Node) -> None:
+def _refuse_unfenced(reader: ClusterReader, node: Node) -> None:
     """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
     if out_of_service(node):
         return
-    left = [pod for pod in leaving(reader.pods_on(node.name).pods) if not pod.finished]
-    if pods := [pod for pod in left if pod.controller and pod.controller.kind != "DaemonSet"]:
+    running = [pod for pod in leaving(reader.pods_on(node.name).pods) if not pod.finished]
+    if pods := [pod for pod in running if pod.controller and pod.controller.kind != "DaemonSet"]:
         raise Refused(
             f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
             remedy=f"turn its power off, run `{suggest.orchestrator('node lost', node.name, '--fenced')}`, and try "
@@ -278,23 +287,27 @@ def _refuse_second_start(reader: ClusterReader, node: Node) -> None:
         )
 
 
-def _refuse_homeless(
+def _refuse_unschedulable_pods(
     reader: ClusterReader, node: Node, staying: Sequence[Node], request: RemoveRequest, now: float
 ) -> None:
     """Refuse if evicted pods fit on no remaining node, unless `--accept ApplicationsAtRisk` allows that.
 
     The forecast alone lets such pods pass if there is an autoscaler or another scheduler.
     """
-    others = [each.name for each in staying]
+    others = [other.name for other in staying]
     stages = drained([[node.name]], removed=True)
-    gone = tuple(each.name for each in read_nodes(reader) if each.name not in (*others, node.name))
-    forecast = survey(reader, (NodeStage(cordoned=gone), *stages), request.flags, now).forecast
-    despite = {*request.flags.despite}
-    kept = (each for each in forecast.applications if despite.isdisjoint((Verdict.NEVER, each.name)))
-    if left := [impact.name for each in kept for impact in each.impacts if impact.shut_out]:
+    also_removed = tuple(other.name for other in read_nodes(reader) if other.name not in (*others, node.name))
+    forecast = survey(reader, (NodeStage(cordoned=also_removed), *stages), request.flags, now).forecast
+    accepted = {*request.flags.despite}
+    unschedulable = []
+    for workload in forecast.applications:
+        is_accepted = Verdict.NEVER in accepted or workload.name in accepted
+        if not is_accepted:
+            unschedulable += [impact.name for impact in workload.impacts if impact.shut_out]
+    if unschedulable:
         raise Refused(
-            f"{node.name} cannot be removed: {count(len(left), 'pod')} would fit on no other node: "
-            f"{', '.join(left[:5])}"
+            f"{node.name} cannot be removed: {count(len(unschedulable), 'pod')} would fit on no other node: "
+            f"{', '.join(unschedulable[:5])}"
             f" ({why_no_node(staying)})",
             remedy=f"uncordon a node, or add one: {suggest.orchestrator('node add HOST --role worker')}\n"
             "to remove it anyway, run:",

@@ -1,3 +1,4 @@
+# Print the URL of the API server that this host's kubelet uses.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/kubeconfig.sh
 set -u

@@ -44,7 +44,7 @@ class RemoveTarget:
     member: str = ""  # the name of its etcd member; "" without one
     peers: tuple[str, ...] = ()  # the member's peer URLs
     ids: tuple[str, ...] = ()  # the member's id in hex, as the others list it
-    answers: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
+    reachable: bool = True  # its host is reachable; otherwise only the member and the Node object are removed
     files: tuple[str, ...] = ()  # the site's files that are deleted from the host
     failing_checks: tuple[str, ...] = ()  # the health checks that cannot pass once it is gone
 
@@ -78,16 +78,21 @@ def remove_steps(
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
     name = target.name
     options = MaintenanceOptions(
-        "", request.owner, request.flags, request.drain_timeout_s, hooks=request.hooks, safeguards=request.safeguards
+        name="",
+        owner=request.owner,
+        flags=request.flags,
+        drain_timeout_s=request.drain_timeout_s,
+        hooks=request.hooks,
+        safeguards=request.safeguards,
     )
     steps = MaintenanceSteps(build, (), options, reason=_REASON)
     yield from steps.begin_node(name)
-    drained = ""
-    if target.answers:
+    drain_id = ""
+    if target.reachable:
         if not cordoned:
             yield _cordon(build, name, request)
         yield from steps.empty(name)
-        drained = build.latest(name, DrainParams)
+        drain_id = build.latest(name, DrainParams)
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
         yield from await_interrupted(build, name, request.flags, cordoned=True)
         yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
@@ -95,13 +100,13 @@ def remove_steps(
     has_keepalived = request.api_address is not None and name in request.api_address.configured
     if target.ids:
         leave = LeaveEtcd.Params(
-            member=target.member, peers=target.peers, old=target.ids, unreachable=not target.answers, takes_out=True
+            member=target.member, peers=target.peers, old=target.ids, unreachable=not target.reachable, takes_out=True
         )
         yield build.step(name, leave, MEMBER_S)
         if has_keepalived:
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
-    if target.answers:
-        yield build.step(name, ResetHost.Params(drained=drained, takes_out=True), RESET_S)
+    if target.reachable:
+        yield build.step(name, ResetHost.Params(drained=drain_id, takes_out=True), RESET_S)
         if has_keepalived and not target.ids:
             yield build.step(name, DisableKeepalived.Params(), FILE_S)
         if target.files:
@@ -110,7 +115,12 @@ def remove_steps(
     # The host's address is in the Node object, so a hook on the node cannot come after its deletion.
     after = request.hooks.after_steps(build, name)
     delete = build.step(name, DeleteNode.Params(), PATCH_TIMEOUT_S)
-    yield from (*after, delete) if request.hooks.after and request.hooks.after.on_node else (delete, *after)
+    if request.hooks.after and request.hooks.after.on_node:
+        yield from after
+        yield delete
+    else:
+        yield delete
+        yield from after
     checks = tuple(check for check in request.safeguards.checks if check.name not in target.failing_checks)
     options = replace(options, safeguards=replace(request.safeguards, checks=checks))
     yield from MaintenanceSteps(build, (), options, reason=_REASON).custom_checks(name, "checks-after", disrupted=True)
@@ -119,7 +129,7 @@ def remove_steps(
 def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -> Plan:
     """Remove nodes one at a time."""
     build = PlanBuilder(plan=name)
-    reachable = [target.name for target in targets if target.answers]
+    reachable = [target.name for target in targets if target.reachable]
     if request.cordon_first and reachable:
         build.wave(*([_cordon(build, node, request)] for node in reachable))
     names = [target.name for target in targets]
@@ -132,27 +142,25 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
     build = PlanBuilder(of_run=run, plan=next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), ""))
     end_drains(build, plan, history)
-    leaving = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in history}
+    etcd_removals = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in history}
     resets = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in history}
-    found = {
+    was_cordoned = {
         step.node: was_unschedulable(history, step.id) for step in plan.steps_of(Cordon.Params) if step.id in history
     }
-    steps = (
-        build.step(
-            node,
-            ReturnNode.Params(
-                found_unschedulable=found.get(node, False),
-                old=leaving[node].old if node in leaving else (),
-                reset=resets.get(node, ""),
-                halted=node in leaving and not leaving[node].unreachable,
-                keepalived=node in handover.paused_nodes(plan, history),
-            ),
-            PATCH_TIMEOUT_S,
+    started = {step.node for step in plan.steps() if step.id in history}
+    lanes = []
+    for node in plan.nodes():
+        if node not in started:
+            continue
+        params = ReturnNode.Params(
+            found_unschedulable=was_cordoned.get(node, False),
+            old=etcd_removals[node].old if node in etcd_removals else (),
+            reset=resets.get(node, ""),
+            halted=node in etcd_removals and not etcd_removals[node].unreachable,
+            keepalived=node in handover.paused_nodes(plan, history),
         )
-        for node in plan.nodes()
-        if any(step.id in history for step in plan.steps() if step.node == node)
-    )
-    if lanes := [[step] for step in steps]:
+        lanes.append([build.step(node, params, PATCH_TIMEOUT_S)])
+    if lanes:
         build.wave(*lanes)
     return build.plan("release", f"release {run}")
 

@@ -39,7 +39,9 @@ class ReplicaForecast:
 def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], removed: Sequence[str]) -> ReplicaForecast:
     """Examine the storage systems that the run waits for. Raise Refused if it would get stuck between two nodes."""
     systems = {LONGHORN: ("Longhorn", _read_longhorn), CEPH: ("Ceph", _read_ceph)}
-    warnings, findings, failing = [], [], []
+    warnings = []
+    findings = []
+    failing = []
     for check in checks:
         kind, _ = kind_and_name(check)
         if kind not in systems:
@@ -50,6 +52,7 @@ def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], remo
         except (ApiForbidden, ApiNotFound, msgspec.ValidationError) as err:
             warnings.append(f"cannot tell whether {system} can rebuild its replicas on the remaining nodes: {err}")
             continue
+        # The run waits for healthy storage between nodes, so only the last removal may leave it degraded.
         if problem := _describe(system, shortfalls, removed[:-1]):
             raise Refused(
                 f"{problem}, so the run could not continue with {removed[-1]}",
@@ -64,10 +67,10 @@ def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], remo
 
 
 def _describe(system: str, shortfalls: _Shortfalls, removed: Sequence[str]) -> str:
-    found = sorted(set(shortfalls(removed)))
-    if not found:
+    degraded = sorted(set(shortfalls(removed)))
+    if not degraded:
         return ""
-    return f"without {names(removed)}, {system} cannot get back to full replicas of {names(found, MAX_PROBLEMS)}"
+    return f"without {names(removed)}, {system} cannot get back to full replicas of {names(degraded, MAX_PROBLEMS)}"
 
 
 def _read_longhorn(reader: ClusterReader) -> _Shortfalls:

@@ -1,4 +1,4 @@
-"""Decide which of the site's files are deleted from a control plane node that leaves."""
+"""Decide which custom files, such as encryption keys, are deleted from a control plane node that is removed."""
 
 from __future__ import annotations
 
@@ -13,22 +13,25 @@ from orchestrator.text import names
 
 def find_site_files(reader: ClusterReader, node: str, staying: Sequence[str]) -> tuple[tuple[str, ...], list[str]]:
     """Return the files to delete, and warnings. A file only goes if a control plane node that stays has a copy."""
-    site = read_inventory(reader, node)
-    own = list_paths(reader, node, site.settings).checksums
-    answers = attempt_all(staying, lambda other: list_paths(reader, other, site.settings).checksums)
-    copies = {item for answer in answers for item in (answer.value or {}).items()}
-    # Elsewhere, other programs of the host may use a file too.
-    ours = [path for path in sorted(own) if is_below(path, KUBERNETES) or path == site.encryption]
-    deleted = tuple(path for path in ours if (path, own[path]) in copies)
-    unique = [path for path in sorted(own) if path not in deleted]
+    inventory = read_inventory(reader, node)
+    checksums = list_paths(reader, node, inventory.settings).checksums
+    outcomes = attempt_all(staying, lambda other: list_paths(reader, other, inventory.settings).checksums)
+    copies: set[tuple[str, str]] = set()  # path and checksum
+    for outcome in outcomes:
+        copies.update((outcome.value or {}).items())
+    # Files outside of /etc/kubernetes may also be used by other software on the host.
+    deletable = [path for path in sorted(checksums) if is_below(path, KUBERNETES) or path == inventory.encryption]
+    deleted = tuple(path for path in deletable if (path, checksums[path]) in copies)
+    not_deleted = [path for path in sorted(checksums) if path not in deleted]
 
     # Source: kubeadm 1.37, `resetConfigDir`: it empties the directories of manifests and certificates.
-    reset = [path for path in unique if is_below(path, reader.layout(node).pki)]
-    reset += [pod.path for pod in site.pods]
-    kept = [*(path for path in unique if path not in reset), *list_paths(reader, node, site.pod_settings).existing]
+    deleted_by_reset = [path for path in not_deleted if is_below(path, reader.layout(node).pki)]
+    deleted_by_reset += [pod.path for pod in inventory.pods]
+    remaining = [path for path in not_deleted if path not in deleted_by_reset]
+    remaining += list_paths(reader, node, inventory.pod_settings).existing
     warnings = []
-    if reset:
-        warnings.append(f"kubeadm reset also deletes from {node}: {names(reset)}")
-    if kept:
-        warnings.append(f"these files stay on {node}, and may contain keys: {names(kept)}")
+    if deleted_by_reset:
+        warnings.append(f"kubeadm reset also deletes from {node}: {names(deleted_by_reset)}")
+    if remaining:
+        warnings.append(f"these files stay on {node}, and may contain keys: {names(remaining)}")
     return deleted, warnings

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -46,7 +46,7 @@ LEFT = define("left", script(__file__, "list_left.sh"), 30.0)
 #: Where the host's kubelet reaches the API. No arguments.
 SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
 #: The file that makes a kubelet a node's. Source: kubeadm's documentation, "Implementation details".
-KUBELET = "/etc/kubernetes/kubelet.conf"
+KUBELET_KUBECONFIG = "/etc/kubernetes/kubelet.conf"
 #: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. A kubelet would
 #: start it again. Source: kube-apiserver, on SIGTERM, leaves the endpoints of the Service `kubernetes`.
 STOP_API_SERVER = script(__file__, "stop_api_server.sh")
@@ -60,13 +60,27 @@ def repair_api_hint() -> str:
     return f"fix another API server first: {suggest.orchestrator('doctor')}"
 
 
-def ask_api_servers(reader: ClusterReader, names: Sequence[str]) -> tuple[str, list[str]]:
-    """Return why none of these nodes has a working API server, or "", and which hosts are reachable."""
-    answers = attempt_all(names, lambda name: parse_api(reader.ask(name, queries.API, "0"))[0])
-    problems = [f"{answer.item}: {answer.error or answer.value}" for answer in answers if answer.error or answer.value]
-    listed = "; ".join(problems) or "there is no other control plane node"
-    why = f"no working API server would be left: {listed}" if len(problems) == len(names) else ""
-    return why, [answer.item for answer in answers if not answer.error]
+class ApiServers(NamedTuple):
+    """The state of the API servers that remain after a removal."""
+
+    problem: str  # why none of them works; "" if one does
+    reachable_hosts: list[str]
+
+
+def check_api_servers(reader: ClusterReader, names: Sequence[str]) -> ApiServers:
+    """Check that at least one of these nodes has a working API server."""
+
+    def read_problem(name: str) -> str:
+        return parse_api(reader.ask(name, queries.API, "0"))[0]
+
+    outcomes = attempt_all(names, read_problem)
+    reachable = [outcome.item for outcome in outcomes if not outcome.error]
+    problems = {outcome.item: outcome.error or outcome.value for outcome in outcomes}
+    if not all(problems.values()):
+        return ApiServers(problem="", reachable_hosts=reachable)
+    details = "; ".join(f"{name}: {problem}" for name, problem in problems.items())
+    reason = details or "there is no other control plane node"
+    return ApiServers(problem=f"no working API server would be left: {reason}", reachable_hosts=reachable)
 
 
 class WaitForVolumes(AwaitDetach):
@@ -97,23 +111,27 @@ class LeaveEtcd(MemberListStep):
         unreachable: bool = False  # the host is down
 
     class Facts(MemberListFacts, frozen=True, kw_only=True):
-        risk: str = ""  # why the other members would have no quorum
-        last_api: str = ""  # why no API server would be left
-        leads: bool = False  # the node's member is the leader
-        heir: str = ""  # the ID of the member that should lead next
+        quorum_problem: str = msgspec.field(default="", name="risk")  # why the others would have no quorum
+        api_problem: str = msgspec.field(default="", name="last_api")  # why no API server would be left
+        is_leader: bool = msgspec.field(default=False, name="leads")  # the node's member is the leader
+        next_leader: str = msgspec.field(default="", name="heir")  # the ID of the member that should lead next
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        asked = _asking_others(reader, step)
-        _, facts = ask_members(reader, asked.params.others)
+        current_step = _with_current_peers(reader, step)
+        _, facts = ask_members(reader, current_step.params.others)
         leaders = {f"{status.leader:x}" for status in facts.statuses}
-        voters = {m.id for m in facts.members if not m.learner and f"{m.id:x}" not in step.params.old}
-        heirs = sorted((s for s in facts.statuses if s.id in voters), key=lambda s: -s.raft_applied)
+        voters = {
+            member.id for member in facts.members if not member.learner and f"{member.id:x}" not in step.params.old
+        }
+        candidates = sorted(
+            (status for status in facts.statuses if status.id in voters), key=lambda status: -status.raft_applied
+        )
         return self.Facts(
-            **msgspec.structs.asdict(read_member_list(reader, asked)),
-            risk=lacks_quorum_after(facts, step.params.old) if facts.members else "",
-            last_api=ask_api_servers(reader, asked.params.others)[0],
-            leads=bool(leaders & set(step.params.old)),
-            heir=f"{heirs[0].id:x}" if heirs else "",
+            **msgspec.structs.asdict(read_member_list(reader, current_step)),
+            quorum_problem=lacks_quorum_after(facts, step.params.old) if facts.members else "",
+            api_problem=check_api_servers(reader, current_step.params.others).problem,
+            is_leader=bool(leaders & set(step.params.old)),
+            next_leader=f"{candidates[0].id:x}" if candidates else "",
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -122,35 +140,35 @@ class LeaveEtcd(MemberListStep):
             return blocked
         if not facts.old:
             return Done("the node has no etcd member")
-        if facts.risk:
+        if facts.quorum_problem:
             return Blocked(
-                f"{step.node} cannot leave etcd: {facts.risk}",
+                f"{step.node} cannot leave etcd: {facts.quorum_problem}",
                 f"fix etcd first: {suggest.orchestrator('etcd status')}",
             )
-        if facts.last_api:
-            return Blocked(facts.last_api, repair_api_hint())
-        lead = "transfer leadership, then " if facts.leads else ""
+        if facts.api_problem:
+            return Blocked(facts.api_problem, repair_api_hint())
+        lead = "transfer leadership, then " if facts.is_leader else ""
         return Needed(f"{lead}remove member {', '.join(facts.old)}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        asked = _asking_others(writer, step)
-        if facts.leads:
+        current_step = _with_current_peers(writer, step)
+        if facts.is_leader:
             run.guard()
             # Only the leader can transfer leadership.
-            argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", facts.heir])
+            argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", facts.next_leader])
             remedy = f"check `{suggest.orchestrator('etcd status')}`, then resume"
             run_command(writer, step.node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
-        drop_cached_facts(writer, *asked.params.others)
+        drop_cached_facts(writer, *current_step.params.others)
         facts = self.probe(writer, step)
-        if isinstance(self.decide(facts, step, History()), Needed) and not facts.leads:
+        if isinstance(self.decide(facts, step, History()), Needed) and not facts.is_leader:
             if not step.params.unreachable:
                 run.guard()
                 writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
             for member in facts.old:
-                change_members(writer, asked, facts, run, "remove", member)
+                change_members(writer, current_step, facts, run, "remove", member)
 
 
-def _asking_others(reader: ClusterReader, step: Step[LeaveEtcd.Params]) -> Step[LeaveEtcd.Params]:
+def _with_current_peers(reader: ClusterReader, step: Step[LeaveEtcd.Params]) -> Step[LeaveEtcd.Params]:
     """Return the step with the cluster's current control plane nodes, because some may have joined or left."""
     others = _other_control_planes(reader, step.node)
     return replace(step, params=msgspec.structs.replace(step.params, others=others))
@@ -173,30 +191,33 @@ class ResetHost(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         left: list[str]  # the files and processes of Kubernetes on the host
-        last_api: str  # why no API server would be left
-        trace: str  # the `JobStatus.state` of the reset
+        api_problem: str = msgspec.field(name="last_api")  # why no API server would be left
+        job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of the reset
         rc: int
         unschedulable: bool
         socket: str = ""  # of the kubelet's container runtime
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        answer, job = sections(reader.ask(step.node, LEFT)), job_status(reader, step)
-        if "end" not in answer:
+        output = sections(reader.ask(step.node, LEFT))
+        job = job_status(reader, step)
+        if "end" not in output:
             raise FactUnreadable(f"{step.node}: the output is incomplete", remedy=f"check {step.node}, then resume")
-        left = [section.words[0] for section in answer.get("left", ())]
-        serves = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
+        left = [section.words[0] for section in output.get("left", ())]
+        runs_api_server = "kube-apiserver" in left  # with etcd on other machines, no earlier step has stopped it
         return self.Facts(
             left=left,
-            last_api=ask_api_servers(reader, _other_control_planes(reader, step.node))[0] if serves else "",
-            trace=job.state,
+            api_problem=check_api_servers(reader, _other_control_planes(reader, step.node)).problem
+            if runs_api_server
+            else "",
+            job_state=job.state,
             rc=job.rc,
             unschedulable=reader.node(step.node).unschedulable,
-            socket=cri_socket(answer),
+            socket=cri_socket(output),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is schedulable, or has the last working API server."""
-        finished = facts.trace == "absent" or (facts.trace == "ended" and facts.rc == 0)
+        finished = facts.job_state == "absent" or (facts.job_state == "ended" and facts.rc == 0)
         if finished and not facts.left:
             return Done("the host is clean")
         why = "also removes network rules, CNI configuration and kubeconfigs"
@@ -204,8 +225,8 @@ class ResetHost(Converge):
             return Blocked(
                 f"{step.node} is not cordoned", "resume the run, which drains it", until=step.params.drained, then=why
             )
-        if facts.last_api:
-            return Blocked(facts.last_api, repair_api_hint())
+        if facts.api_problem:
+            return Blocked(facts.api_problem, repair_api_hint())
         return Needed(f"{why}; left: {', '.join(facts.left[:5])}" if history.has_started and facts.left else why)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -214,17 +235,17 @@ class ResetHost(Converge):
         # A resumed run finds the command by its arguments, and the reset deletes the files that have the socket.
         socket = run.before.get("socket") if run.before else facts.socket
         argv = invocation(RESET, socket=socket) if socket else invocation(RESET)
-        done = run_job(writer, step, argv, run, restart=facts.trace == "ended")
+        done = run_job(writer, step, argv, run, restart=facts.job_state == "ended")
         remedy = f"find out why `kubeadm reset` fails on {step.node}, then resume"
         check_result(writer.host(step.node), done, remedy=remedy)
 
 
-def cri_socket(left: Sections) -> str:
+def cri_socket(output: Sections) -> str:
     """Return the socket of the kubelet's container runtime from the answer to `LEFT`; "" if it is not set."""
     # Source: kubeadm, `DetectCRISocket`. Old versions write a flag of the kubelet, new ones its configuration.
-    flags = "\n".join(section.text for section in left.get("kubelet-flags", ()))
+    flags = "\n".join(section.text for section in output.get("kubelet-flags", ()))
     sockets = re.findall(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", flags, re.MULTILINE)
-    for section in left.get("kubelet-config", ()):
+    for section in output.get("kubelet-config", ()):
         sockets.append((load_configuration(section.text) or {}).get("containerRuntimeEndpoint"))
     return str(next(filter(None, sockets), ""))
 
@@ -303,7 +324,7 @@ class ReturnNode(Converge):
         keepalived: bool = False  # the run may have stopped keepalived
 
     class Facts(CordonFacts, frozen=True, kw_only=True):
-        lost: str = ""  # what the run has irreversibly removed
+        removed_part: str = msgspec.field(default="", name="lost")  # what the run has irreversibly removed
         halted: bool = False  # the run has stopped the kubelet
         paused: bool = False  # the run has stopped keepalived
 
@@ -312,16 +333,16 @@ class ReturnNode(Converge):
         self._cordon = RestoreScheduling(tools)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if lost := _lost_part(reader, step):
-            return self.Facts(lost=lost)
+        if removed_part := _removed_part(reader, step):
+            return self.Facts(removed_part=removed_part)
         halted = step.params.halted and "halted" in sections(reader.ask(step.node, LEFT))
         paused = step.params.keepalived and read_addresses(reader, step.node).paused
         return self.Facts(**msgspec.structs.asdict(self._cordon.probe(reader, step)), halted=halted, paused=paused)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Leave a partly removed node alone."""
-        if facts.lost:
-            return Done(f"cannot be undone: {facts.lost}")
+        if facts.removed_part:
+            return Done(f"cannot be undone: {facts.removed_part}")
         if facts.halted:
             return Needed("start the kubelet, which that run stopped")
         if facts.paused:
@@ -342,19 +363,20 @@ class ReturnNode(Converge):
             self._cordon.apply(writer, step, facts, run)
 
 
-def _lost_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
+def _removed_part(reader: ClusterReader, step: Step[ReturnNode.Params]) -> str:
     """Return which part of the node was removed, and what to do next; "" if it is intact."""
-    node, p = step.node, step.params
+    node = step.node
+    params = step.params
     if not find_node(reader, node):
         return f"it has left the cluster; to join it again: {suggest.orchestrator('node add HOST --role ROLE')}"
     remedy = f"; to complete the removal: {suggest.orchestrator('node remove', node)}"
-    if p.reset:
+    if params.reset:
         left = sections(reader.ask(node, LEFT)).get("left", ())
-        started = reader.job_status(node, JobId(p.plan, p.reset)).state != "absent"
-        if started or KUBELET not in {section.words[0] for section in left}:
+        started = reader.job_status(node, JobId(params.plan, params.reset)).state != "absent"
+        if started or KUBELET_KUBECONFIG not in {section.words[0] for section in left}:
             return f"its host was reset{remedy}"
-    if p.old:
+    if params.old:
         _, facts = ask_members(reader, _other_control_planes(reader, node))
-        if not set(p.old) <= {f"{m.id:x}" for m in facts.members}:
+        if not set(params.old) <= {f"{member.id:x}" for member in facts.members}:
             return f"its etcd member was removed{remedy}"
     return ""

@@ -1,3 +1,4 @@
+# Stop this host's API server. The kubelet stops first, because it would restart the static pods.
 . ./maintenance/components/stop.sh
 systemctl stop kubelet
 # kube-vip must not compete for the API's address any more.

@@ -36,29 +36,31 @@ def find_machines(
     binaries instead of packages; a created machine gets those for the old machine's architecture.
     """
     names = new_names([node.name for node in old], machines, suffix)
-    plain = (files.shown,) if files and files.shown else ()
+    file_locations = (files.shown,) if files and files.shown else ()
     if machines.create:
         if taken := sorted(set(names) & {node.name for node in nodes}):
-            replaced = next(node.name for node, name in zip(old, names, strict=True) if name == taken[0])
+            replaced = old[names.index(taken[0])].name
             raise Refused(
                 f"{taken[0]} is already a node: an earlier run created it to replace {replaced}",
                 remedy=suggest.orchestrator("node remove", replaced),
             )
         if old:  # refuse now, before any machine is created
             find_source_node(app.reader, nodes)
-        kinds = [host_facts(app.reader, node.name).architecture if plain else "" for node in old]
-        new = [NewMachine(name, "", WORKER, name, kind) for name, kind in zip(names, kinds, strict=True)]
+        new = []
+        for node, name in zip(old, names, strict=True):
+            architecture = host_facts(app.reader, node.name).architecture if file_locations else ""
+            new.append(NewMachine(name=name, address="", role=WORKER, host=name, architecture=architecture))
     else:
-        options = AddOptions(names, WORKER, accept=request.accept, files=plain)
+        options = AddOptions(names, WORKER, accept=request.accept, files=file_locations)
         new = read_workers(app, options, plan, nodes, request.version) if names else []
     return tuple(
         Replacement(
-            node.name,
-            with_files(machine, files, request.version) if files else machine,
-            tuple(f"{key}={value}" for key, value in labels_of(node).items()),
-            tuple(map(str, taints_of(node))),
-            network_address(node),
-            node.provider_id,
+            old=node.name,
+            new=with_files(machine, files, request.version) if files else machine,
+            labels=tuple(f"{key}={value}" for key, value in labels_of(node).items()),
+            taints=tuple(map(str, taints_of(node))),
+            address=network_address(node),
+            provider=node.provider_id,
         )
         for node, machine in zip(old, new, strict=True)
     )

@@ -34,7 +34,7 @@ class Replacement:
     provider: str = ""
 
 
-def _as_it_is(_: add.NewMachine) -> Iterable[Step[Any]]:
+def _no_update(_: add.NewMachine) -> Iterable[Step[Any]]:
     return ()
 
 
@@ -43,22 +43,22 @@ def replace_batch(
     batch: Sequence[Replacement],
     machines: Machines,
     request: add.AddRequest,
-    update: Callable[[add.NewMachine], Iterable[Step[Any]]] = _as_it_is,
+    update: Callable[[add.NewMachine], Iterable[Step[Any]]] = _no_update,
 ) -> None:
     """Add the waves that replace a batch of workers.
 
     `request` applies to all new workers. `update` returns the steps that come before a machine joins.
     """
     # A wave starts when the one before has succeeded: no old worker is touched before all new ones are Ready.
-    steps.build.wave(*(_join(steps, one, machines, request, update) for one in batch))
+    steps.build.wave(*(_join(steps, replacement, machines, request, update) for replacement in batch))
     # Nor is one reset before the pods that moved to new workers respond.
-    new = tuple(one.new.name for one in batch)
-    steps.build.wave(*(_leave(steps, one, machines, request, new) for one in batch))
+    new = tuple(replacement.new.name for replacement in batch)
+    steps.build.wave(*(_leave(steps, replacement, machines, request, new) for replacement in batch))
 
 
 def _join(
     steps: MaintenanceSteps,
-    one: Replacement,
+    replacement: Replacement,
     machines: Machines,
     request: add.AddRequest,
     update: Callable[[add.NewMachine], Iterable[Step[Any]]],
@@ -69,48 +69,50 @@ def _join(
             argv=machines.create,
             run_timeout_s=machines.timeout_s,
             variables=machines.variables,
-            replaces=one.old,
+            replaces=replacement.old,
             version=request.version,
         )
-        yield steps.build.step(one.new.name, create, machines.timeout_s + COMMAND_EXTRA_S)
-    yield from update(one.new)
-    yield from add.add_steps(steps.build, one.new, replace(request, labels=one.labels, taints=one.taints))
+        yield steps.build.step(replacement.new.name, create, machines.timeout_s + COMMAND_EXTRA_S)
+    yield from update(replacement.new)
+    yield from add.add_steps(
+        steps.build, replacement.new, replace(request, labels=replacement.labels, taints=replacement.taints)
+    )
 
 
 def _leave(
-    steps: MaintenanceSteps, one: Replacement, machines: Machines, request: add.AddRequest, new: tuple[str, ...]
+    steps: MaintenanceSteps, replacement: Replacement, machines: Machines, request: add.AddRequest, new: tuple[str, ...]
 ) -> Iterator[Step[Any]]:
     """Drain the old worker, wait until its workloads are ready elsewhere, and only then remove it."""
     options = steps.options
     removal = remove.RemoveRequest(
         options.owner, options.flags, options.drain_timeout_s, options.hooks, options.safeguards
     )
-    yield steps.baseline(one.old)
-    for step in remove.remove_steps(steps.build, remove.RemoveTarget(one.old), removal):
+    yield steps.baseline(replacement.old)
+    for step in remove.remove_steps(steps.build, remove.RemoveTarget(replacement.old), removal):
         yield step
         if step.action == DrainParams.ACTION:
-            yield steps.gate(one.old, "settled", "owners", "budgets", version=request.version, serving=new)
+            yield steps.gate(replacement.old, "settled", "owners", "budgets", version=request.version, serving=new)
     if machines.destroy:
         destroy = DestroyMachine.Params(
             argv=machines.destroy,
             run_timeout_s=machines.timeout_s,
             variables=machines.variables,
-            removed=steps.build.latest(one.old, DeleteNode.Params),
-            address=one.address,
-            provider=one.provider,
+            removed=steps.build.latest(replacement.old, DeleteNode.Params),
+            address=replacement.address,
+            provider=replacement.provider,
         )
-        yield steps.build.step(one.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
+        yield steps.build.step(replacement.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
     old = {step.node for step in plan.steps_of(DeleteNode.Params)}
     new = {step.node for step in plan.steps_of(PrepareMachine.Params)}
-    serving = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a lane
+    joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a lane
     parts = (
         cordons.undo(run, _lanes_of(plan, set(plan.nodes()) - old - new), history),
         remove.undo(run, _lanes_of(plan, old), history),
-        add.undo(run, _lanes_of(plan, new - serving), history),
+        add.undo(run, _lanes_of(plan, new - joined), history),
     )
     return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
 

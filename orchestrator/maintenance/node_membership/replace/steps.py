@@ -67,7 +67,7 @@ class CreateMachine(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
         request = {"name": step.node, "replaces": params.replaces, "version": params.version}
-        done = _call(writer, params, request, run)
+        done = _run_user_command(writer, params, request, run)
         try:
             answer = decoder(MachineAnswer).decode(done.stdout.strip() or b"{}")
         except msgspec.MsgspecError as err:
@@ -103,23 +103,25 @@ class DestroyMachine(RunOnce):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is in the cluster."""
-        work = " ".join(step.params.argv)[:120]
+        command_text = " ".join(step.params.argv)[:120]
         if facts.node:
             text = f"{step.node} is still a node, so its machine is not destroyed"
             return Blocked(
-                text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=work
+                text, str(suggest.orchestrator("node remove", step.node)), until=step.params.removed, then=command_text
             )
-        return Needed(work)
+        return Needed(command_text)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
-        _call(writer, params, {"name": step.node, "address": params.address, "providerId": params.provider}, run)
+        _run_user_command(
+            writer, params, {"name": step.node, "address": params.address, "providerId": params.provider}, run
+        )
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
         return "destroyed"
 
 
-def _call(
+def _run_user_command(
     writer: ClusterWriter,
     params: CreateMachine.Params | DestroyMachine.Params,
     request: dict[str, Any],

@@ -8,11 +8,11 @@ from orchestrator.maintenance.host_updates.facts import (
     Update,
     UpdateFacts,
     UpdateSelection,
-    ask_for,
     explain,
     no_longer_offered,
     parse_installed_updates,
     parse_updates,
+    query_arguments,
     select,
 )
 
@@ -180,7 +180,7 @@ def test_named_package_that_is_not_installed_is_skipped():
     ],
 )
 def test_a_selection_is_passed_as_arguments(selection, first, others):
-    how, exclude, stays, *names = ask_for(selection)
+    how, exclude, stays, *names = query_arguments(selection)
 
     assert (how, exclude, tuple(names)) == (first, "", others)
     assert {"kubelet", "containerd.io", "docker-ce", "cri-o", "runc"} <= set(stays.split())

@@ -121,7 +121,7 @@ ZONE = "public (active)\n  target: default\n  services: dhcpv6-client ssh\n  por
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "worker", "plane"),
+    ("old", "new", "worker", "control_plane"),
     [
         ("", "", "10250/tcp", "6443/tcp, 10250/tcp, 2379/tcp, 2380/tcp"),
         ("ports:", "ports: 10250/udp 2379-2380/tcp", "10250/tcp", "6443/tcp, 10250/tcp"),

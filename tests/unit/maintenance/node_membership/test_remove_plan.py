@@ -63,7 +63,7 @@ def test_several_nodes_are_cordoned_together_and_then_removed_one_after_another(
 
 
 def test_unreachable_host_only_has_its_member_and_node_removed():
-    plan = remove("p", [RemoveTarget("cp-3", "cp-3", PLANE.peers, PLANE.ids, answers=False)], REQUEST)
+    plan = remove("p", [RemoveTarget("cp-3", "cp-3", PLANE.peers, PLANE.ids, reachable=False)], REQUEST)
 
     assert order(plan.steps()) == ["cp-3 remove.member", "cp-3 remove.node"]
     assert plan.title == "remove cp-3"

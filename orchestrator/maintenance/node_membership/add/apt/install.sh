@@ -7,9 +7,10 @@
 set -eu; umask 022
 use_addition "$1"; shift
 version=$1; shift
+# `offers PACKAGE VERSION` succeeds if apt has such a version. VERSION may end with `*`.
 offers() { apt-cache madison "$1" | cut -d '|' -f 2 | tr -d ' ' | grep -q -E "^${2%\*}"; }
-# `borrow NAME` uses the cluster's apt sources of that name. Globally trusted keys do not replace those of this host.
-borrow() {
+# `use_cluster_source NAME` installs the cluster's apt sources of that name. The host keeps its trusted keys.
+use_cluster_source() {
   for key in "$cluster"/keys/etc/apt/trusted.gpg "$cluster"/keys/etc/apt/trusted.gpg.d/*; do
     [ ! -e "${key#"$cluster/keys"}" ] || rm -f -- "$key"
   done
@@ -20,24 +21,26 @@ install_for_node() (
   export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 APT_LISTBUGS_FRONTEND=none
   repair
   update || true  # the installation reports what is missing
+  # The sources come from a control plane node, so replace its architecture with this host's.
   read -r id arch codename < "$cluster/system"
   sed -i -E "s#(arch=|^Architectures:.*)\b$arch\b#\1$(dpkg --print-architecture)#" "$cluster"/kubernetes/* \
     "$cluster"/containerd/* 2> /dev/null || true
-  [ -z "$version" ] || offers kubeadm "$version" || { borrow kubernetes; update; }
+  [ -z "$version" ] || offers kubeadm "$version" || { use_cluster_source kubernetes; update; }
   runtime=
   if ! command -v containerd > /dev/null; then
     runtime=$(cat "$cluster/runtime")
     if [ -n "$runtime" ] && ! offers "$runtime" '*'; then
       # Docker's repository, and copies of it, have a path for each distribution, and a suite for each release.
-      here=$(. /etc/os-release; echo "$ID ${VERSION_CODENAME:-}")
-      sed -i -E "s#/$id([/ ]|\$)#/${here% *}\1#g; s#\b${codename:-none}\b#${here#* }#g" "$cluster"/containerd/* ||
+      host_release=$(. /etc/os-release; echo "$ID ${VERSION_CODENAME:-}")
+      sed -i -E "s#/$id([/ ]|\$)#/${host_release% *}\1#g; s#\b${codename:-none}\b#${host_release#* }#g" "$cluster"/containerd/* ||
         true
-      borrow containerd
+      use_cluster_source containerd
       update || true
       offers "$runtime" '*' || { rm -f -- /etc/apt/sources.list.d/containerd.*; runtime=containerd; }
     fi
     runtime=${runtime:-containerd}
   fi
+  # From here on, the arguments are the packages to install.
   set -- $runtime iptables
   if [ -n "$version" ]; then
     set -- $runtime "kubeadm=$version" "kubelet=$version" "kubectl=$version"
@@ -45,9 +48,9 @@ install_for_node() (
   fi
   # Source: apt-get(8), `--simulate`: `Inst NAME (NEW …)`, and `Inst NAME [OLD] (NEW …)` for what is there already.
   apt-get install --simulate --allow-change-held-packages "$@" > "$cluster/simulated" 2> /dev/null || true
-  old=$(sed -n 's/^Inst containerd[^ ]* (\([^ ]*\).*/\1/p' "$cluster/simulated")
-  if [ -n "$old" ] && dpkg --compare-versions "$old" lt 1.6; then
-    echo "apt offers containerd $old, and Kubernetes needs 1.6 or later: add an apt source with a newer one" >&2; exit 6
+  offered=$(sed -n 's/^Inst containerd[^ ]* (\([^ ]*\).*/\1/p' "$cluster/simulated")
+  if [ -n "$offered" ] && dpkg --compare-versions "$offered" lt 1.6; then
+    echo "apt offers containerd $offered, and Kubernetes needs 1.6 or later: add an apt source with a newer one" >&2; exit 6
   fi
   sed -n 's/^Inst \([^ ]*\) (.*/\1/p' "$cluster/simulated" >> "$added/packages"
   set -- "${version:+kubeadm kubelet kubectl}" "" "$@"

@@ -1,6 +1,6 @@
 # Remove the packages that the plan has installed.
 . ./maintenance/packages/apt/update.sh
-. ./maintenance/node_membership/add/places.sh
+. ./maintenance/node_membership/add/paths.sh
 uninstall_with_apt() {
   export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
   repair >&2

@@ -1,4 +1,4 @@
-# Like apt/install.sh.
+# On a host with dnf, install the container runtime, and Kubernetes if there is a version. Then run a command.
 # Parameters: plan version
 . ./cluster/facts/dnf/sources.sh
 . ./maintenance/node_membership/add/dnf/note.sh
@@ -9,15 +9,15 @@ set -eu; umask 022
 use_addition "$1"; shift
 version=$1; shift
 offers() { despite_others -y -q repoquery --available "$1" 2> /dev/null | grep -q "^${1%%-*}"; }
-borrow() {
+use_cluster_repository() {
   [ -e "$cluster/dnf/$1.repo" ] || return 0
   put_all "$cluster/dnf/keys"
   put "$cluster/dnf/$1.repo" "/etc/yum.repos.d/$1.repo"
 }
 # `rewrite COMMAND…` replaces each file with a repository of Kubernetes by what the command prints for it.
 rewrite() {
-  for own in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
-    cp -p -- "$own" "$cluster/repo"; "$@" "$own" > "$cluster/repo"; put "$cluster/repo" "$own"
+  for repo_file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do
+    cp -p -- "$repo_file" "$cluster/repo"; "$@" "$repo_file" > "$cluster/repo"; put "$cluster/repo" "$repo_file"
   done
 }
 install_rpms() (set +e; install_packages "$@")
@@ -27,7 +27,7 @@ install_for_node() (
   if [ -n "$version" ]; then
     # The image of a machine may have the repository of an older minor version.
     [ -z "$(repository_ids)" ] || offers "kubeadm-$version" || rewrite in_dnf_sources all "$(echo "$version" | cut -d . -f 1,2)"
-    if [ -z "$(repository_ids)" ] || ! offers "kubeadm-$version"; then borrow kubernetes; find_dnf_sources; fi
+    if [ -z "$(repository_ids)" ] || ! offers "kubeadm-$version"; then use_cluster_repository kubernetes; find_dnf_sources; fi
     # Source: "Installing kubeadm": this line holds the packages.
     [ -n "$(setting 'exclude(pkgs)?')" ] || rewrite in_dnf_sources held ""
     set -- "kubeadm=$version" "kubelet=$version" "kubectl=$version"
@@ -38,12 +38,13 @@ install_for_node() (
   if ! command -v containerd > /dev/null; then
     # RHEL and its rebuilds have none, Fedora and Amazon Linux their own.
     runtime=$(cat "$cluster/runtime")
-    [ -z "$runtime" ] || offers "$runtime" || borrow containerd
+    [ -z "$runtime" ] || offers "$runtime" || use_cluster_repository containerd
+    # Take the first of these packages that is available.
     for runtime in $runtime containerd.io containerd ""; do [ -z "$runtime" ] || ! offers "$runtime" || break; done
     [ -n "$runtime" ] || { echo "no repository offers containerd: add one, such as Docker's docker-ce.repo" >&2; exit 6; }
     set -- "$@" "$runtime"
   fi
-  noted install_rpms "" "" "$@"
+  record_installed install_rpms "" "" "$@"
 )
 if [ "$(os_family)" = dnf ] && needs_packages "$version"; then install_for_node; fi
 exec "$@"

@@ -1,15 +1,16 @@
-# `noted COMMAND…` adds the packages that a command installs to those that an undo removes. `note_new` does so for a
-# command that was interrupted. rpm has keys as packages of one name.
-. ./maintenance/node_membership/add/places.sh
+# `record_installed COMMAND…` runs a command, and records the packages that it installs, so that an undo removes them.
+# `record_new_packages` compares the packages with the list from before the command, also after an interruption.
+# rpm lists all imported keys under the name gpg-pubkey, so these keep their version.
+. ./maintenance/node_membership/add/paths.sh
 installed_rpms() { rpm -qa --qf '%{NAME} %{VERSION}\n' | sed 's/^gpg-pubkey /gpg-pubkey-/; s/ .*//' | sort -u; }
-note_new() {
+record_new_packages() {
   [ -e "$added/rpms" ] || return 0
   installed_rpms | comm -13 "$added/rpms" - >> "$added/packages"
   sync_notes; rm -f -- "$added/rpms"
 }
-noted() {
-  note_new
+record_installed() {
+  record_new_packages
   installed_rpms > "$added/rpms.new"; sync_notes; mv -f -- "$added/rpms.new" "$added/rpms"; sync_notes
-  "$@" && ended=0 || ended=$?
-  note_new; return "$ended"
+  "$@" && command_rc=0 || command_rc=$?
+  record_new_packages; return "$command_rc"
 }

@@ -3,9 +3,9 @@
 # Source: Kubernetes' documentation, "Installing kubeadm", "Without a package manager"; the units of kubernetes/release.
 . ./maintenance/node_membership/add/machine.sh
 prepare_for_binaries() {
-  place=/usr/bin
-  [ -w "$place" ] || place=/opt/bin
-  for name in kubeadm kubelet kubectl; do save "$(command -v "$name" || echo "$place/$name")"; done
+  bin_dir=/usr/bin
+  [ -w "$bin_dir" ] || bin_dir=/opt/bin
+  for name in kubeadm kubelet kubectl; do save "$(command -v "$name" || echo "$bin_dir/$name")"; done
   cat > "$cluster/unit" << END
 [Unit]
 Description=kubelet: The Kubernetes Node Agent
@@ -17,7 +17,7 @@ Environment="KUBELET_CONFIG_ARGS=--config=/var/lib/kubelet/config.yaml"
 EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
 EnvironmentFile=-/etc/default/kubelet
 EnvironmentFile=-/etc/sysconfig/kubelet
-ExecStart=$(command -v kubelet || echo "$place/kubelet") \$KUBELET_KUBECONFIG_ARGS \$KUBELET_CONFIG_ARGS \$KUBELET_KUBEADM_ARGS \$KUBELET_EXTRA_ARGS
+ExecStart=$(command -v kubelet || echo "$bin_dir/kubelet") \$KUBELET_KUBECONFIG_ARGS \$KUBELET_CONFIG_ARGS \$KUBELET_KUBEADM_ARGS \$KUBELET_EXTRA_ARGS
 Restart=always
 StartLimitInterval=0
 RestartSec=10
