@@ -37,7 +37,7 @@ class OwnApiOnHost(HostPart):
             queries.PUBLISHED: self._unpublished,
             queries.TOKENS: lambda: section("tokens", text=f"shop/ci filled {site.pki.token_key}"),
             queries.COPIES: lambda: list_copies(site.pki.copies),
-            queries.PEOPLE: lambda: section("people", text="User alice\nGroup system:nodes"),
+            queries.SUBJECTS: lambda: section("people", text="User alice\nGroup system:nodes"),
             queries.PODS: self._pods,
         }
         answers = {query: lambda read=read: self._refusal() or read() for query, read in reads.items()}

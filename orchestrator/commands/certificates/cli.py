@@ -24,11 +24,10 @@ from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.certificates import command as commands
 from orchestrator.commands.certificates import hints, hosts, output, preflight
-from orchestrator.commands.certificates.clients import describe_left
+from orchestrator.commands.certificates.clients import describe_not_restarted
 from orchestrator.commands.certificates.cluster_steps import RestartPods
-from orchestrator.commands.certificates.facts import KEPT_DIRECTORY, CaKind, Phase
+from orchestrator.commands.certificates.facts import BACKUP_DIRECTORY, CaKind, Phase
 from orchestrator.commands.certificates.fleet import show_fleet
-from orchestrator.commands.certificates.own_kubeconfig import read_own
 from orchestrator.commands.certificates.renewal import prepare_renewal
 from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
 from orchestrator.commands.certificates.steps import (
@@ -122,10 +121,12 @@ def certificates(
     The list includes CAs, kubeconfigs, kubelet certificates and your own. It is read from the hosts, so it works even
     when expired certificates have taken the API down.
     """
-    if below := ctx.invoked_subcommand:
-        if any(getattr(ctx.get_parameter_source(name), "name", "") == "COMMANDLINE" for name in ctx.params):
+    if subcommand := ctx.invoked_subcommand:
+        sources = [ctx.get_parameter_source(name) for name in ctx.params]
+        if any(source and source.name == "COMMANDLINE" for source in sources):
             raise BadUsage(
-                f"put the options after `{below}`", remedy=suggest.orchestrator("certificates", below, "--help")
+                f"put the options after `{subcommand}`",
+                remedy=suggest.orchestrator("certificates", subcommand, "--help"),
             )
         return
     within_s = 0.0 if expires_within is None else long_duration(expires_within, "--expires-within")
@@ -136,33 +137,34 @@ def certificates(
     if metrics_file:
         check_output_file(metrics_file)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
-    found = hosts.survey(app, via or (), (), say)
-    choice, now = app.session.choice, app.clock.wall()
-    own = read_own([str(path) for path in choice.files], choice.context)
-    rows = output.listed(found, own, choice.context, now, within_s)
+    survey = hosts.survey_hosts(app, via or (), (), say)
+    context = app.session.choice.context
+    now = app.clock.wall()
+    user_config = commands.read_own_kubeconfig(app)
+    rows = output.list_rows(survey, user_config, context, now, within_s)
     if metrics_file:
         try:
-            replace_file(metrics_file, output.metrics(found, rows, choice.context, now).encode(), 0o644)
+            replace_file(metrics_file, output.metrics(survey, rows, context, now).encode(), 0o644)
         except OSError as err:
             raise OutputFailed(f"{metrics_file}: {err.strerror}") from err
-    show(common.output, output.document(found, rows), output.table(rows, now, wide=common.wide))
-    _warn_about_gaps(found)
+    show(common.output, output.document(survey, rows), output.table(rows, now, wide=common.wide))
+    _warn_about_gaps(survey)
     for line in output.describe_due(rows, expires_within, now):
         say(line)
     if expires_within is not None and any(row.due for row in rows):
         raise typer.Exit(Refused.exit_code)
-    if output.unread(found):
+    if output.unread(survey):
         raise typer.Exit(UNREACHED)
 
 
-def _warn_about_gaps(found: hosts.Survey) -> None:
-    if output.replacing(found):
+def _warn_about_gaps(survey: hosts.Survey) -> None:
+    if output.replacing(survey):
         warn(f"warning: both the old and the new CAs are trusted. To finish the replacement: {hints.replace_ca()}")
-    if not found.listed:
+    if not survey.listed:
         warn("warning: the API cannot list the nodes, so some may be missing")
-    for why in output.unread(found):
+    for why in output.unread(survey):
         warn(f"warning: not listed: {why}")
-    for remedy in dict.fromkeys(err.remedy for err in found.unreached.values()):
+    for remedy in dict.fromkeys(err.remedy for err in survey.unreached.values()):
         say(f"hint: {remedy}")
 
 
@@ -200,30 +202,31 @@ def renew(
     accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
     options = commands.Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), say)
-    only = _selected_nodes(found, selection)
-    involved = [node for node, host in found.hosts.items() if not only or node in only or host.is_control_plane]
+    survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
+    only = _selected_nodes(survey, selection)
+    involved = [node for node, host in survey.hosts.items() if not only or node in only or host.is_control_plane]
     refuse_unfinished(app.reader, "certificates renew", involved)
-    prepared = prepare_renewal(app, found, only, options)
-    may_miss_nodes = not found.listed and not only
-    metadata = {"seen": sorted(found.nodes), "accept": accepted} if may_miss_nodes else {}
+    prepared = prepare_renewal(app, survey, only, options)
+    # Without the API, the list of nodes may be incomplete. A second run renews the rest once the API is back.
+    may_miss_nodes = not survey.listed and not only
+    metadata = {"seen": sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
     outcomes = [_run(app, prepared, accepted, metadata)]
     if may_miss_nodes and outcomes[0].run:
-        outcomes += _renew_unseen(app, outcomes[0], list(found.nodes), accepted)
+        outcomes += _renew_unseen(app, outcomes[0], list(survey.nodes), accepted)
     perform.finish(app, outcomes[0], common.output, "renewed", table=_describe_renewal(app, outcomes))
 
 
-def _selected_nodes(found: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
+def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
     """Return the selected nodes, or () for all of them. Unlike `NodeSelection.resolve`, this needs no credentials."""
     if not selection.selector:
-        return known_nodes(selection.nodes or (), list(found.nodes))
-    if not found.listed:
+        return known_nodes(selection.nodes or (), list(survey.nodes))
+    if not survey.listed:
         raise Refused(
             "--selector needs the node labels, but the API is down", remedy="pass node names or --all instead"
         )
     selector = parse_selector("--selector", selection.selector)
     # A host without any label is not a node, and must not match a selector such as `zone!=a`.
-    if selected := tuple(name for name, node in found.nodes.items() if node.labels and selector.holds(node.labels)):
+    if selected := tuple(name for name, node in survey.nodes.items() if node.labels and selector.holds(node.labels)):
         return selected
     problem = f"no node matches the selector {selection.selector}"
     if not selection.allow_empty:
@@ -242,7 +245,8 @@ def _describe_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
     took = elapsed(sum(outcome.took_s for outcome in outcomes))
     lines = [f"node/{node} renewed" for node in nodes]
     lines.append(f"Renewed the certificates on {count(len(nodes), 'node')} in {took}.")
-    return "\n".join([*lines, result(app, outcomes[0])[1]])
+    _, next_steps, _ = result(app, outcomes[0])
+    return "\n".join([*lines, next_steps])
 
 
 def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
@@ -256,14 +260,14 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
 def _renew_unseen(app: App, outcome: RunOutcome, seen: list[str], accept: tuple[str, ...]) -> list[RunOutcome]:
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
     source = next(outcome.plan.steps_of(RestartReaders.Params)).params.source
-    found = hosts.Survey(listed=True)
-    found.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], ())
-    if only := list(found.hosts):
-        found.hosts[source] = read_host(app.reader, source)
+    survey = hosts.Survey(listed=True)
+    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in seen], ())
+    if only := list(survey.hosts):
+        survey.hosts[source] = read_host(app.reader, source)
         app.settings = replace(app.settings, yes=True)
         options = commands.Options(detour=False, kubeconfig=False, accept=accept)
-        return [_run(app, prepare_renewal(app, found, only, options), accept, {})]
-    for warning in commands.left_out(found):
+        return [_run(app, prepare_renewal(app, survey, only, options), accept, {})]
+    for warning in commands.describe_skipped(survey):
         warn(f"warning: {warning}")
     return []
 
@@ -333,18 +337,21 @@ def replace_ca(
         accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS)),
     )
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), say)
-    refuse_unfinished(app.reader, "certificates replace-ca", found.hosts, found.nodes.values())
-    outcome = _run(app, prepare_replacement(app, found, options), options.accept, {})
+    survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), say)
+    refuse_unfinished(app.reader, "certificates replace-ca", survey.hosts, survey.nodes.values())
+    outcome = _run(app, prepare_replacement(app, survey, options), options.accept, {})
     # Without the API, up to two more runs follow: for the nodes that only the API knows, and then for the pods.
     for _ in range(2):
         if not outcome.run or not _awaits_other_nodes(outcome):
             break
         app.settings = replace(app.settings, yes=True)
-        found = hosts.survey(app, flags.via or (), split(flags.skip_nodes), discard)
-        later = _run(app, prepare_replacement(app, found, options), options.accept, {})
+        survey = hosts.survey_hosts(app, flags.via or (), split(flags.skip_nodes), discard)
+        later = _run(app, prepare_replacement(app, survey, options), options.accept, {})
         outcome = replace(later, took_s=outcome.took_s + later.took_s)
-    text = f"The CAs would be replaced{perform.suffix(app)}." if outcome.exit_code else result(app, outcome)[1]
+    if outcome.exit_code:  # a dry run that found something to do
+        text = f"The CAs would be replaced{perform.suffix(app)}."
+    else:
+        _, text, _ = result(app, outcome)
     perform.finish(app, outcome, common.output, _REPLACED, table=text or "There is nothing to do.")
 
 
@@ -361,7 +368,9 @@ def _run(app: App, prepared: commands.PreparedRun, accepted: Sequence[str], meta
             warn(f"warning: {warning}")
         if prepared.summary:
             title = prepared.plan.title
-            lines = [*prepared.summary, *([f"Accepted: {', '.join(map(shown_name, accepted))}"] if accepted else [])]
+            lines = list(prepared.summary)
+            if accepted:
+                lines.append(f"Accepted: {', '.join(map(shown_name, accepted))}")
             say(f"{title[0].upper()}{title[1:]} in cluster {app.cluster_label}")
             write_stderr("".join(f"  {line}\n" for line in lines))
 
@@ -380,7 +389,8 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
     with contextlib.suppress(OrchestratorError):  # the saved list is keyed by the kubeconfig's CA, which may be new
         if nodes := hosts.list_nodes(app, step.params.source):
             save_nodes(connect(app.settings.kubeconfig, app.settings.context), nodes)
-    took, old_files = elapsed(outcome.took_s), f"Old files: {KEPT_DIRECTORY}/certificates-* on each node"
+    took = elapsed(outcome.took_s)
+    old_files = f"Old files: {BACKUP_DIRECTORY}/certificates-* on each node"
     if any(outcome.plan.steps_of(FinishReplacement.Params)):
         lines = [
             *_describe_not_restarted(outcome, old_is_trusted=False),
@@ -404,11 +414,11 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
 
 
 def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> list[str]:
-    """Return the lines about the pods that a replacement has left running, if there are any."""
+    """Return the lines about the pods that a replacement has not restarted, if there are any."""
     run = journal.read(runs.directory(outcome.run))
-    left: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
+    reasons: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
     for step in outcome.plan.steps_of(RestartPods.Params):  # the step has a newer list of pods than the plan
         facts = recorded(run.history, step.id, RestartPods.Facts)
-        if facts and facts.left is not None:
-            left = {name: left.get(name, "started after the run was planned") for name in facts.left}
-    return [f"warning: {describe_left(left, old_is_trusted=old_is_trusted)}", ""] if left else []
+        if facts and facts.not_restarted is not None:
+            reasons = {name: reasons.get(name, "started after the run was planned") for name in facts.not_restarted}
+    return [f"warning: {describe_not_restarted(reasons, old_is_trusted=old_is_trusted)}", ""] if reasons else []

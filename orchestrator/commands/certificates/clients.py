@@ -25,7 +25,7 @@ from orchestrator.text import names
 #: Source: kubeadm's and Kubernetes' own bindings.
 _BUILT_IN = ("system:", "kubeadm:", "kube-apiserver")
 _NO_ROLLOUT = "no rollout replaces this pod"
-_NOT_ASKED = "--no-restart-pods"
+_RESTARTS_DISABLED = "--no-restart-pods"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,9 +34,10 @@ class PodRestarts:
 
     rollouts: tuple[str, ...] = ()  # `NAMESPACE/KIND/NAME`, in rollout order
     #: Those that are not restarted and have not loaded the new CAs, each with the reason.
-    left: Mapping[str, str] = field(default_factory=dict)
-    infrastructure: tuple[str, ...] = ()  # those in `left` that other pods depend on, such as the network plugin
-    with_empty_dir: tuple[str, ...] = ()  # those in `left` that `--delete-emptydir-data` would roll out
+    not_restarted: Mapping[str, str] = field(default_factory=dict)
+    #: Those in `not_restarted` that other pods depend on, such as the network plugin.
+    infrastructure: tuple[str, ...] = ()
+    with_empty_dir: tuple[str, ...] = ()  # those in `not_restarted` that `--delete-emptydir-data` would roll out
     warnings: tuple[str, ...] = ()
 
 
@@ -51,30 +52,35 @@ def plan_pod_restarts(
     """Decide which workloads are rolled out: only those whose pods come back with their data."""
     if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
         return PodRestarts()
-    began, tokens = source.replacement.began, parse_tokens(_ask(app, source, queries.TOKENS))
-    pods = _ask(app, source, queries.PODS)
+    began = source.replacement.began
+    tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
+    pods = _query_api(app, source, queries.PODS)
+    # Pods from before the `pods` phase are restarted if possible. Only those that also predate the cutoff never
+    # loaded the new CAs, and are reported if they keep running.
     stale = find_stale_pods(pods, began.get(Phase.PODS, ""), tokens)
-    unaware = find_stale_pods(pods, cutoff_of(began), tokens)
+    without_new_cas = find_stale_pods(pods, cutoff_of(began), tokens)
+    without_rollout = dict.fromkeys(without_new_cas.others, _NO_ROLLOUT)
     warnings = []
     if tokens and CaKind.SERVICE_ACCOUNTS in cas:
         warnings.append(f"copies of the tokens in these Secrets will stop working: {names(list(tokens), 10)}")
     if not restart:
-        left = dict.fromkeys(unaware.controllers, _NOT_ASKED) | dict.fromkeys(unaware.others, _NO_ROLLOUT)
-        return PodRestarts(left=left, warnings=tuple(warnings))
+        disabled = dict.fromkeys(without_new_cas.controllers, _RESTARTS_DISABLED)
+        return PodRestarts(not_restarted=disabled | without_rollout, warnings=tuple(warnings))
     api = read_through(app, source.node)
-    everything, workloads = api.pods(), set(stale.controllers)
-    replaced = [pod for pod in everything if _name_of(application(pod)) in workloads]
+    all_pods = api.pods()
+    workloads = set(stale.controllers)
+    replaced = [pod for pod in all_pods if _name_of(application(pod)) in workloads]
     forecast = survey_replacements(api, replaced, app.clock.wall(), rollout=True)
     if delete_emptydir_data:
         forecast = forecast.accepting(RiskKind.EMPTY_DIR)
     risks = {_name_of(workload): risk for workload, risk in forecast.by_application().items()}
-    at_risk = {name: risks[name] for name in unaware.controllers if name in risks}
-    left = {name: risk.why for name, risk in at_risk.items()} | dict.fromkeys(unaware.others, _NO_ROLLOUT)
-    needed = _find_infrastructure(api, everything) if left else set()
+    at_risk = {name: risks[name] for name in without_new_cas.controllers if name in risks}
+    not_restarted = {name: risk.why for name, risk in at_risk.items()} | without_rollout
+    infrastructure = _find_infrastructure(api, all_pods) if not_restarted else set()
     return PodRestarts(
         rollouts=tuple(name for name in stale.controllers if name not in risks),
-        left=left,
-        infrastructure=tuple(name for name in left if name in needed),
+        not_restarted=not_restarted,
+        infrastructure=tuple(name for name in not_restarted if name in infrastructure),
         with_empty_dir=tuple(name for name, risk in at_risk.items() if risk.kind is RiskKind.EMPTY_DIR),
         warnings=(*warnings, *forecast.notes),
     )
@@ -83,18 +89,18 @@ def plan_pod_restarts(
 def _find_infrastructure(api: ApiReader, pods: Collection[Pod]) -> set[str]:
     """Return the names of the pods that others depend on, and of their workloads. Jobs finish by themselves."""
     webhooks = find_webhook_services(api)
-    lasting = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
-    return {name for pod in lasting for name in (pod.key, _name_of(application(pod)))}
+    long_running = [pod for pod in find_infrastructure(pods, webhooks) if application(pod).kind != "Job"]
+    return {name for pod in long_running for name in (pod.key, _name_of(application(pod)))}
 
 
 def _name_of(workload: ApplicationKey) -> str:
     return f"{workload.namespace}/{workload.kind}/{workload.name}"
 
 
-def describe_left(left: Mapping[str, str], *, old_is_trusted: bool) -> str:
+def describe_not_restarted(not_restarted: Mapping[str, str], *, old_is_trusted: bool) -> str:
     """List what is not restarted, what that means, and what the user can do."""
     by_reason: dict[str, list[str]] = {}
-    for name, reason in left.items():
+    for name, reason in not_restarted.items():
         by_reason.setdefault(reason, []).append(name)
     lines = ["these workloads and pods are not restarted:"]
     for reason, listed in by_reason.items():
@@ -131,7 +137,7 @@ def describe_copies(app: Connection, source: HostCertificates, cas: Sequence[CaK
 
 def describe_users(app: Connection, source: HostCertificates) -> str:
     """Return the warning about other kubeconfigs, with the users and groups that have roles."""
-    subjects = set(_ask(app, source, queries.PEOPLE).text("people").splitlines()) - {""}
+    subjects = set(_query_api(app, source, queries.SUBJECTS).text("people").splitlines()) - {""}
     bound = sorted(subject for subject in subjects if not subject.partition(" ")[2].startswith(_BUILT_IN))
     who = f" (roles are bound to {names(bound, 10)})" if bound else ""
     return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"
@@ -144,8 +150,8 @@ def old_ca(source: HostCertificates, ca: CaKind) -> PemCertificate:
     return source.ca(ca)
 
 
-def _ask(app: Connection, source: HostCertificates, query: Query) -> Sections:
+def _query_api(app: Connection, source: HostCertificates, query: Query) -> Sections:
     answer = sections(app.reader.ask(source.node, query))
-    if broken := answer.text("broken"):
-        raise Refused(f"{source.node}: admin.conf cannot read the cluster: {broken}", remedy=hints.renew())
+    if error := answer.text("broken"):
+        raise Refused(f"{source.node}: admin.conf cannot read the cluster: {error}", remedy=hints.renew())
     return answer

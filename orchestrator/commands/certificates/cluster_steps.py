@@ -6,6 +6,7 @@ import json
 from datetime import datetime
 from typing import Any
 
+import msgspec
 import yaml
 
 from orchestrator import suggest
@@ -26,11 +27,11 @@ from orchestrator.output.text import count
 from orchestrator.text import elapsed, names, shorten
 
 #: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
-REREAD_S = 70.0
+TOKEN_RELOAD_S = 70.0
 #: The timeout for the rollout of one workload.
 ROLLOUT_S = 900.0
 #: How often to look up why a rollout is slow.
-CAUSE_S = 20.0
+CAUSE_INTERVAL_S = 20.0
 #: A Secret annotation, also used in list_tokens.sh: the key that signed the Secret's token.
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
 
@@ -38,16 +39,18 @@ SIGNING_KEY = "kube-orchestrator.io/signing-key"
 class ApiFacts(StepFacts, frozen=True, kw_only=True):
     """Facts that a control plane node reads from its API server."""
 
-    broken: str = ""  # why the API server does not respond; the other facts are then empty
+    #: Why the API server does not respond. The other facts are then empty.
+    api_error: str = msgspec.field(default="", name="broken")
 
 
 def parse_pairs(answer: Sections, name: str) -> dict[str, str]:
     """Return the first word of each line of a section, and the rest of that line."""
-    return {key: value for key, _, value in (line.partition(" ") for line in answer.text(name).splitlines())}
+    pairs = (line.partition(" ") for line in answer.text(name).splitlines())
+    return {key: value for key, _, value in pairs}
 
 
-def _silent(facts: ApiFacts, step: Step[Any]) -> Needed:
-    return Needed(f"the API server on {step.node} does not respond: {facts.broken}", again=True)
+def _retry_after_api_error(facts: ApiFacts, step: Step[Any]) -> Needed:
+    return Needed(f"the API server on {step.node} does not respond: {facts.api_error}", again=True)
 
 
 def _patch(writer: ClusterWriter, node: str, name: str, patch: dict[str, Any]) -> None:
@@ -69,7 +72,8 @@ class AwaitHeartbeats(Wait):
         leaders: bool = False  # also wait for the controller manager and the scheduler
 
     class Facts(ApiFacts, frozen=True, kw_only=True):
-        silent: list[str] = []  # those whose lease has not been renewed since the first probe
+        #: The components whose lease has not been renewed since the first probe.
+        without_heartbeat: list[str] = msgspec.field(default_factory=list, name="silent")
         unready: list[str] = []
 
     def describe(self, step: Step[Any]) -> str:
@@ -77,28 +81,31 @@ class AwaitHeartbeats(Wait):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._first: dict[str, dict[str, str]] = {}  # step -> the leases in the first response
+        self._first_leases: dict[str, dict[str, str]] = {}  # step -> the leases in the first response
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.HEARTBEATS))
         if "broken" in answer:
-            return self.Facts(broken=answer.text("broken") or "no response")
-        kubelets, leaders, ready = (parse_pairs(answer, name) for name in ("kubelets", "leaders", "ready"))
+            return self.Facts(api_error=answer.text("broken") or "no response")
+        kubelets = parse_pairs(answer, "kubelets")
+        leaders = parse_pairs(answer, "leaders")
+        ready = parse_pairs(answer, "ready")
         nodes = [node for node in step.params.nodes if node in ready]
         leases = {f"the kubelet of {node}": kubelets.get(node, "") for node in nodes}
-        leases |= {name: leaders[name] for name in LEADERS if step.params.leaders and name in leaders}
-        first = self._first.setdefault(step.id, leases)
+        if step.params.leaders:
+            leases |= {name: leaders[name] for name in LEADERS if name in leaders}
+        first = self._first_leases.setdefault(step.id, leases)
         return self.Facts(
-            silent=[name for name, renewed in leases.items() if renewed == first.get(name)],
+            without_heartbeat=[name for name, renewed in leases.items() if renewed == first.get(name)],
             unready=[node for node in nodes if ready[node] != "True"],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when each has renewed its lease, and the nodes are Ready."""
-        if facts.broken:
-            return _silent(facts, step)
-        if facts.silent:
-            return Needed(f"no heartbeat yet from {names(facts.silent)}")
+        if facts.api_error:
+            return _retry_after_api_error(facts, step)
+        if facts.without_heartbeat:
+            return Needed(f"no heartbeat yet from {names(facts.without_heartbeat)}")
         if facts.unready:
             return Needed(f"not Ready: {names(facts.unready)}")
         return Done(f"{count(len(step.params.nodes), 'node')} Ready")
@@ -118,21 +125,23 @@ class PublishCas(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         answer = sections(reader.ask(step.node, queries.PUBLISHED))
-        return self.Facts(broken=answer.text("broken"), old=sorted(set(answer.text("unpublished").split())))
+        return self.Facts(api_error=answer.text("broken"), old=sorted(set(answer.text("unpublished").split())))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the ConfigMaps match the files."""
-        everything = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
+        config_maps = "cluster-info, extension-apiserver-authentication, kube-root-ca.crt"
         if not history.has_started:
-            return Needed(everything)
-        if facts.broken:
-            return _silent(facts, step)
-        by_controller = facts.old == ["kube-root-ca.crt"]
-        return Needed(", ".join(facts.old), again=not by_controller) if facts.old else Done(everything)
+            return Needed(config_maps)
+        if facts.api_error:
+            return _retry_after_api_error(facts, step)
+        if not facts.old:
+            return Done(config_maps)
+        # The controller manager updates kube-root-ca.crt by itself, so that one is only waited for.
+        return Needed(", ".join(facts.old), again=facts.old != ["kube-root-ca.crt"])
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        if not facts.broken:
+        if not facts.api_error:
             answer = sections(writer.ask(step.node, queries.PUBLISHED))
             patch = cluster_info_patch(answer.text("cluster-info"), answer.text("ca"))
             run_script(writer, step.node, "publish.sh", lines=[patch])
@@ -170,16 +179,16 @@ class RenewTokens(Converge):
         key = read_replacement(reader, step.node).keys.get(f"{CaKind.SERVICE_ACCOUNTS}.key", "")[:16]
         tokens = parse_tokens(answer)
         return self.Facts(
-            broken=answer.text("broken"),
+            api_error=answer.text("broken"),
             key=key,
-            old=[name for name, words in tokens.items() if key not in words],
-            empty=[name for name, words in tokens.items() if "filled" not in words],
+            old=[name for name, fields in tokens.items() if key not in fields],
+            empty=[name for name, fields in tokens.items() if "filled" not in fields],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when each Secret has a token signed with the new key."""
-        if facts.broken:
-            return _silent(facts, step) if history.has_started else Needed("the tokens in Secrets")
+        if facts.api_error:
+            return _retry_after_api_error(facts, step) if history.has_started else Needed("the tokens in Secrets")
         if history.has_started and not facts.key:
             return superseded()
         if facts.old or facts.empty:
@@ -213,31 +222,38 @@ class RestartPods(Converge):
     class Facts(ApiFacts, frozen=True, kw_only=True):
         since: str = ""  # when the phase began; pods that started earlier are stale
         controllers: list[str] = []  # the workloads that still have to be rolled out
-        left: list[str] | None = None  # the stale workloads and pods that are not restarted; None if unknown
+        #: The stale workloads and pods that are not restarted; None if unknown.
+        not_restarted: list[str] | None = msgspec.field(default=None, name="left")
         rereading: bool = False  # these may not have reloaded their tokens yet
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         began = read_replacement(reader, step.node).began
         since = began.get(Phase.PODS, "")
-        tokens, answer = (sections(reader.ask(step.node, query)) for query in (queries.TOKENS, queries.PODS))
-        if broken := tokens.text("broken") or answer.text("broken"):
-            return self.Facts(broken=broken)
+        tokens = sections(reader.ask(step.node, queries.TOKENS))
+        answer = sections(reader.ask(step.node, queries.PODS))
+        if api_error := tokens.text("broken") or answer.text("broken"):
+            return self.Facts(api_error=api_error)
         stale = find_stale_pods(answer, since, parse_tokens(tokens))
         clock = answer["clock"][0].words[0]
-        age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
-        staying = stale.others or not all(map(step.params.restarts, stale.controllers))
-        unaware = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
+        phase_age_s = (datetime.fromisoformat(clock) - datetime.fromisoformat(since or clock)).total_seconds()
+        some_keep_running = bool(stale.others) or not all(map(step.params.restarts, stale.controllers))
+        without_new_cas = find_stale_pods(answer, cutoff_of(began), parse_tokens(tokens))
+        skipped_workloads = [name for name in without_new_cas.controllers if not step.params.restarts(name)]
         return self.Facts(
             since=since,
             controllers=[name for name in stale.controllers if step.params.restarts(name)],
-            left=[*(name for name in unaware.controllers if not step.params.restarts(name)), *unaware.others],
-            rereading=bool(staying) and age_s < REREAD_S,
+            not_restarted=[*skipped_workloads, *without_new_cas.others],
+            rereading=some_keep_running and phase_age_s < TOKEN_RELOAD_S,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no rollout is left, and the remaining pods have had time to reload their tokens."""
-        if facts.broken:
-            return _silent(facts, step) if history.has_started else Needed("those with a service account token")
+        if facts.api_error:
+            return (
+                _retry_after_api_error(facts, step)
+                if history.has_started
+                else Needed("those with a service account token")
+            )
         if history.has_started and not facts.since:
             return superseded()
         if facts.controllers:
@@ -256,15 +272,17 @@ class RestartPods(Converge):
         template = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": facts.since}}}
         _patch(writer, step.node, controller, {"spec": {"template": template}})
 
-        cause, asked_at = "", run.clock.now()
+        cause = ""
+        asked_at = run.clock.now()
 
         def check() -> str:
             nonlocal cause, asked_at
             latest = self.probe(writer, step)
-            if not latest.broken and controller not in latest.controllers:
+            if not latest.api_error and controller not in latest.controllers:
                 return ""
-            if run.clock.now() - asked_at >= CAUSE_S:
-                cause, asked_at = _why_stuck(writer, controller), run.clock.now()
+            if run.clock.now() - asked_at >= CAUSE_INTERVAL_S:
+                cause = _why_stuck(writer, controller)
+                asked_at = run.clock.now()
             return f"{controller} still has old pods" + (f" ({cause})" if cause else "")
 
         if why := poll_until_clear(run, check, ROLLOUT_S):
@@ -283,10 +301,10 @@ def _why_stuck(reader: ClusterReader, controller: str) -> str:
     try:
         for workload in reader.workloads():
             owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
-            is_part = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
+            belongs_to_controller = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
             creates_pods = workload.kind != "Deployment" and workload.wanted != 0
-            if is_part and creates_pods and (says := why_short(reader, workload)):
-                return shorten(says, 200)
+            if belongs_to_controller and creates_pods and (reason := why_short(reader, workload)):
+                return shorten(reason, 200)
     except ApiError:  # this uses the user's own credentials, which may no longer work
         pass
     return ""

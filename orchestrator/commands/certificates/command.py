@@ -15,7 +15,7 @@ from orchestrator.commands.certificates.facts import ADMIN_CONF, HostCertificate
 from orchestrator.commands.certificates.host_api import read_through
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.issuing import BACKDATE_S
-from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig, read_own
+from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig, read_context
 from orchestrator.commands.certificates.steps import UpdateKubeconfig, serves
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import run_all
@@ -27,6 +27,9 @@ from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.quorum import leading_nodes
 from orchestrator.output.text import ago, count
 from orchestrator.text import names
+
+#: A host's clock may differ by this much, which the backdating of new certificates safely covers.
+MAX_CLOCK_SKEW_S = BACKDATE_S / 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,52 +59,52 @@ class PlanNotes:
     warnings: list[str] = field(default_factory=list)
 
 
-def choose_source(found: Survey) -> HostCertificates:
+def choose_source(survey: Survey) -> HostCertificates:
     """Return the control plane node that is furthest along in a replacement, or else has the most CA keys."""
     for distribution in (K3S, RKE2):
-        if any(host.rancher == distribution.program for host in found.hosts.values()):
+        if any(host.rancher == distribution.program for host in survey.hosts.values()):
             raise Refused(
                 f"{distribution.name} manages its own certificates",
                 remedy=f"{distribution.renewal}\nnew CAs: {distribution.program} certificate rotate-ca",
             )
-    if not found.control_planes:
-        refuse_unreached(found, [name for name in found.unreached if found.nodes[name].control_plane])
-        if not found.listed and not any("kube-apiserver" in f.users for h in found.hosts.values() for f in h.files):
+    if not survey.control_planes:
+        refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
+        if not survey.listed and not any("kube-apiserver" in file.users for file in survey.files):
             raise Refused(
-                f"no API server on {names(list(found.hosts))}", remedy="pass a control plane node with --via HOST"
+                f"no API server on {names(list(survey.hosts))}", remedy="pass a control plane node with --via HOST"
             )
         raise Refused(
             "no host has a kubeadm control plane, so the issuer of the certificates is unknown",
             remedy=f"use the tool that issued them; to list them: {suggest.orchestrator('certificates -o wide')}",
         )
-    return max(found.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
+    return max(survey.control_planes, key=lambda host: (len(host.replacement.began), len(host.signers)))
 
 
-def refuse_unreached(found: Survey, needed: Sequence[str]) -> None:
+def refuse_unreached(survey: Survey, needed: Sequence[str]) -> None:
     """Raise the error of the first needed host that is unreachable."""
     if needed:
-        err = found.unreached[needed[0]]
+        err = survey.unreached[needed[0]]
         err.remedy += f"\nor continue without {names(needed)}"
         err.with_flags = tuple(f"--skip-node {name}" for name in needed)
         for other in needed[1:]:
-            err.add_note(str(found.unreached[other]))
+            err.add_note(str(survey.unreached[other]))
         raise err
 
 
-def left_out(found: Survey) -> Iterator[str]:
-    """Yield the hosts and files that a run does not change."""
-    for name, err in found.unreached.items():
+def describe_skipped(survey: Survey) -> Iterator[str]:
+    """Yield warnings about the hosts and files that a run does not change."""
+    for name, err in survey.unreached.items():
         yield f"skipping {name}: {err}\n  to renew it later: {hints.renew(name)}"
-    if found.skipped:
-        yield f"skipping {names(sorted(found.skipped))} (--skip-node)"
-    for host in found.hosts.values():
+    if survey.skipped:
+        yield f"skipping {names(sorted(survey.skipped))} (--skip-node)"
+    for host in survey.hosts.values():
         if host.damaged:
             yield f"{host.node}: no valid certificate in {names(host.damaged)}"
 
 
 def plan_rollout(
     app: Connection,
-    found: Survey,
+    survey: Survey,
     source: HostCertificates,
     kind: str,
     options: Options,
@@ -110,41 +113,52 @@ def plan_rollout(
     restarts_servers: bool,
 ) -> planner.Rollout:
     """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
-    control_planes = {host.node: host for host in found.control_planes}
+    control_planes = {host.node: host for host in survey.control_planes}
     serving = run_all(
         control_planes, lambda node: not control_planes[node].has_invalid_server() and serves(app.reader, node)
     )
-    at_once, now = not any(serving.values()), app.clock.wall()
-    locked_out = {n for n, host in found.hosts.items() if any(not f.is_valid(now) for f in host.leaves if f.users)}
+    at_once = not any(serving.values())
+    now = app.clock.wall()
     # With invalid certificates, each call of etcdctl would only wait for its timeout.
     valid = [node for node, host in control_planes.items() if not host.has_invalid_server()]
     etcd = preflight.read_etcd(app.reader, sorted(valid, key=lambda node: not serving[node]))
     # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
-    needed = [f for host in found.hosts.values() for f in host.files if f.users and not f.is_self_signed]
+    needed = [file for file in survey.files if file.users and not file.is_self_signed]
     urgent = not all(file.is_valid(now) for file in needed)
     notes.warnings += preflight.check_alarms(etcd, accepted=urgent or preflight.ETCD_ALARM in options.accept)
     leaders = [node for node in control_planes if serving[node] and node in leading_nodes(etcd)]
     leader = leaders[0] if leaders and len(control_planes) > 1 else ""
+    # Nodes whose API server is already down go first, and the etcd leader goes last.
+    restart_order = sorted(control_planes, key=lambda node: (serving[node], node == leader))
+    workers = [node for node, host in survey.hosts.items() if node not in control_planes and host.kubelet_name]
     rollout = planner.Rollout(
-        runs.plan_name(kind, now),
-        source.node,
-        {
-            node: control_planes[node].api_server
-            for node in sorted(control_planes, key=lambda node: (serving[node], node == leader))
-        },
-        tuple(sorted(node for node, host in found.hosts.items() if node not in control_planes and host.kubelet_name)),
-        min(control_planes),
+        name=runs.plan_name(kind, now),
+        source=source.node,
+        servers={node: control_planes[node].api_server for node in restart_order},
+        workers=tuple(sorted(workers)),
+        lock=min(control_planes),
         leader=leader,
         at_once=at_once,
         detour=options.detour,
         service=source.service_address,
-        unready=frozenset(n for n, node in found.nodes.items() if found.listed and not node.ready) - locked_out,
+        unready=_unready_for_other_reasons(survey, now),
     )
     if restarts_servers and not at_once and len(control_planes) > 1:
         rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
     if restarts_servers:
         notes.summary += _describe_downtime(rollout, stacked="etcd" in source.flags)
     return rollout
+
+
+def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
+    """Return the nodes that are not Ready although their certificates are valid. A run does not wait for them."""
+    if not survey.listed:
+        return frozenset()
+    unready = {name for name, node in survey.nodes.items() if not node.ready}
+    for name, host in survey.hosts.items():
+        if any(file.users and not file.is_valid(now) for file in host.leaves):
+            unready.discard(name)
+    return frozenset(unready)
 
 
 def _describe_downtime(rollout: planner.Rollout, *, stacked: bool) -> list[str]:
@@ -171,10 +185,10 @@ def can_ask_api(app: Connection, host: HostCertificates) -> bool:
     return serves(app.reader, host.node)
 
 
-def read_settings(app: Connection, found: Survey, notes: PlanNotes) -> CertificateSettings:
+def read_settings(app: Connection, survey: Survey, notes: PlanNotes) -> CertificateSettings:
     """Read kubeadm's ClusterConfiguration. If that fails, warn and return the defaults."""
     why = "the API is not available"
-    if working := next((host for host in found.control_planes if can_ask_api(app, host)), None):
+    if working := next((host for host in survey.control_planes if can_ask_api(app, host)), None):
         try:
             return parse_settings(read_through(app, working.node).kubeadm_configuration())
         except (ApiError, FactUnreadable) as err:
@@ -189,7 +203,7 @@ def read_settings(app: Connection, found: Survey, notes: PlanNotes) -> Certifica
 def with_settings(
     rollout: planner.Rollout,
     settings: CertificateSettings,
-    found: Survey,
+    survey: Survey,
     issued: Mapping[str, Collection[str]],
     notes: PlanNotes,
 ) -> planner.Rollout:
@@ -203,7 +217,7 @@ def with_settings(
         notes.warnings.append(f"ignoring invalid SANs in kubeadm-config: {names(settings.invalid_names)}")
     added = {}
     for node, paths in issued.items():
-        host = found.hosts[node]
+        host = survey.hosts[node]
         added[node] = {path: new for path, new in missing_names(host, settings).items() if path in paths}
         notes.summary += [
             f"Add to {host.short_path(path)} on {node}: {', '.join(new)}" for path, new in added[node].items()
@@ -211,18 +225,19 @@ def with_settings(
     return replace(rollout, policy=policy, added_names=added)
 
 
-def refuse_wrong_clocks(app: Connection, found: Survey) -> None:
+def refuse_wrong_clocks(app: Connection, survey: Survey) -> None:
     """Refuse if clocks differ. Certificates get this machine's time, so a host that is behind would reject them."""
 
-    def is_off(node: str) -> bool:
+    def is_skewed(node: str) -> bool:
         before = app.clock.wall()
-        there = float(app.reader.ask(node, host_queries.CLOCK).split()[-1])
-        return not before - BACKDATE_S / 2 < there < app.clock.wall() + BACKDATE_S / 2
+        host_time = float(app.reader.ask(node, host_queries.CLOCK).split()[-1])
+        return not before - MAX_CLOCK_SKEW_S < host_time < app.clock.wall() + MAX_CLOCK_SKEW_S
 
-    suspects = [node for node, host in found.hosts.items() if abs(host.clock - app.clock.wall()) > BACKDATE_S / 2]
-    if wrong := [node for node, off in run_all(suspects, is_off).items() if off]:
+    # The survey's clock readings may be old by now, so those that look wrong are read again.
+    suspects = [node for node, host in survey.hosts.items() if abs(host.clock - app.clock.wall()) > MAX_CLOCK_SKEW_S]
+    if skewed := [node for node, off in run_all(suspects, is_skewed).items() if off]:
         raise Refused(
-            f"the clock on {names(wrong)} differs from this machine's by more than {BACKDATE_S / 2:g}s",
+            f"the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s",
             remedy="correct the wrong clock (timedatectl); it may be the only reason why certificates seem invalid",
         )
 
@@ -230,7 +245,7 @@ def refuse_wrong_clocks(app: Connection, found: Survey) -> None:
 def read_own_kubeconfig(app: Connection) -> OwnKubeconfig:
     """Read the user's kubeconfig context."""
     choice = app.session.choice
-    return read_own([str(path) for path in choice.files], choice.context)
+    return read_context([str(path) for path in choice.files], choice.context)
 
 
 def kubeconfig_params(app: Connection, client: PemCertificate | None) -> UpdateKubeconfig.Params:

@@ -24,7 +24,8 @@ from orchestrator.kube.durations import parse_duration
 
 #: Source: kubeadm's constants: `CertificateValidityPeriod`, `CACertificateValidityPeriod`.
 DAY_S = 86400.0
-YEAR_S, CA_VALIDITY_S = 365 * DAY_S, 3650 * DAY_S
+YEAR_S = 365 * DAY_S
+CA_VALIDITY_S = 3650 * DAY_S
 
 #: Source: kubeadm, `pkiutil.appendSANsToAltNames`: a name is an IP address or a DNS name, which may be a wildcard.
 _LABEL = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
@@ -111,19 +112,21 @@ def parse_settings(text: str) -> CertificateSettings:
     api_server = (config.api_server or _ApiServer()).names or []
     if config.control_plane_endpoint:
         api_server.append(_host_of(config.control_plane_endpoint))
-    server, peer = etcd.server_names or [], etcd.peer_names or []
+    server_names = etcd.server_names or []
+    peer_names = etcd.peer_names or []
     return CertificateSettings(
         policy=policy,
         api_server_names=_valid_names(api_server),
-        etcd_server_names=_valid_names(server),
-        etcd_peer_names=_valid_names(peer),
-        invalid_names=tuple(name for name in (*api_server, *server, *peer) if not _normalized(name)),
+        etcd_server_names=_valid_names(server_names),
+        etcd_peer_names=_valid_names(peer_names),
+        invalid_names=tuple(name for name in (*api_server, *server_names, *peer_names) if not _normalized(name)),
     )
 
 
 def missing_names(host: HostCertificates, settings: CertificateSettings) -> dict[str, tuple[str, ...]]:
     """Map the path of each server certificate to the configured names and advertised addresses that it lacks."""
-    api_server, etcd = host.flags.get("kube-apiserver", {}), host.flags.get("etcd", {})
+    api_server = host.flags.get("kube-apiserver", {})
+    etcd = host.flags.get("etcd", {})
     # Source: kind's `entrypoint` puts a node's new address into the manifests, but not into etcd's certificates.
     client_hosts = _hosts_of(etcd.get("advertise-client-urls", ""))
     peer_hosts = _hosts_of(etcd.get("initial-advertise-peer-urls", ""))

@@ -31,17 +31,18 @@ def new_contents(  # noqa: C901  a case for each edit
     files: dict[str, bytes | None] = {}
     leaves = {file.path: file for file in host.leaves}
 
-    def edit(path: str, before: str, value: bytes) -> None:
+    def replace_value(path: str, prefix_pattern: str, value: bytes) -> None:
         """Replace the value that follows a pattern. The rest of the file stays as it is."""
-        pattern = rf"""({before}["']?)[^\s"',}}]+""".encode()
-        files[path], found = re.subn(pattern, lambda match: match[1] + value, files.get(path) or read(path))
-        if found != 1:
+        # The value may be quoted. It ends at whitespace, or at a quote, comma or brace in JSON.
+        pattern = rf"""({prefix_pattern}["']?)[^\s"',}}]+""".encode()
+        files[path], matches = re.subn(pattern, lambda match: match[1] + value, files.get(path) or read(path))
+        if matches != 1:
             raise Refused(
                 f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume"
             )
 
     def embed(path: str, name: str, content: bytes) -> None:
-        edit(path, rf"""{name}-data["']?: *""", base64.b64encode(content))
+        replace_value(path, rf"""{name}-data["']?: *""", base64.b64encode(content))
 
     for change in changes:
         path = change.path
@@ -53,9 +54,12 @@ def new_contents(  # noqa: C901  a case for each edit
             case FileEdit.EMBED:
                 embed(path, "certificate-authority", change.value.encode())
             case FileEdit.POINT:
-                edit(path, rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)""", change.value.encode())
+                # The flag's value follows `=`, or is the next item of a YAML or JSON list.
+                replace_value(path, rf"""--{SIGNER_FLAG}(?:=|["']?[\s,]+(?:- +)?)""", change.value.encode())
             case FileEdit.REMOVE:
-                files |= dict.fromkeys(filter(None, (leaves[path].key, path)))
+                if key_path := leaves[path].key:
+                    files[key_path] = None
+                files[path] = None
             case FileEdit.ISSUE:
                 file = leaves[path]
                 certificates, key = issue(file, change.value)

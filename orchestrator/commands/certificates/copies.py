@@ -18,16 +18,20 @@ def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | Non
 
     They contain a certificate that it has issued, or the CA itself without the new one.
     """
-    certificates = {number: _parse(text) for number, text in (part.words for part in answer.get("certificate", ()))}
+    certificates = {}
+    for section in answer.get("certificate", ()):
+        number, encoded = section.words
+        certificates[number] = _parse(encoded)
     contents: dict[str, list[PemCertificate]] = defaultdict(list)
-    for number, name in (part.words for part in answer.get("copy", ())):
+    for section in answer.get("copy", ()):
+        number, name = section.words
         contents[name] += certificates[number]
     return sorted(name for name, held in contents.items() if name not in _PUBLISHED and _depends_on(held, old, new))
 
 
 def _depends_on(held: Sequence[PemCertificate], old: PemCertificate, new: PemCertificate | None) -> bool:
-    both = [old, new] if new else [old]
-    if any(certificate.is_issued_by(old) and not certificate.is_among(both) for certificate in held):
+    cas = [old, new] if new else [old]
+    if any(certificate.is_issued_by(old) and not certificate.is_among(cas) for certificate in held):
         return True
     return old.is_among(held) and not (new and new.is_among(held))
 

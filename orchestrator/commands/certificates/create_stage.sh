@@ -1,6 +1,7 @@
+# Create the staging directory of a CA replacement if it is missing, and record there that a phase has begun.
 # $1 the phase that begins. Each input line is `NAME BASE64`, a file to stage. There is no input if the stage exists.
 # Parameters: phase
-. ./commands/certificates/places.sh
+. ./commands/certificates/paths.sh
 set -eu; umask 077
 if [ ! -d "$stage" ]; then
   rm -rf "$stage.part"; mkdir "$stage.part"

@@ -2,15 +2,16 @@
 # $@ `POD=PATH` for each path that the manifest of a static pod mentions
 # Source: "PKI certificates and requirements" has kubeadm's paths. kubelet, `--cert-dir`: its own certificates are
 # `kubelet-client-current.pem`, `kubelet-server-current.pem`, and the self-signed `kubelet.crt`. k3s,
-# `pkg/daemons/control/ deps`: `server/tls` and `agent` below its directory.
+# `pkg/daemons/control/deps`: `server/tls` and `agent` below its directory.
 . ./commands/certificates/stage.sh
 . ./cluster/facts/node_programs.sh
 . ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/services_unit.sh
 set -u
 describe_stage
-blocks() { tr -d '\r' | sed -n "/^-----BEGIN $1-----/,/^-----END $1-----/p" | body; }
-paths() { tr -s ' \t\r=,"'"'" '\n' | grep '^/' | sort -u; }
+# `pem_blocks TYPE` prints the PEM blocks of that type in its input.
+pem_blocks() { tr -d '\r' | sed -n "/^-----BEGIN $1-----/,/^-----END $1-----/p" | body; }
+absolute_paths() { tr -s ' \t\r=,"'"'" '\n' | grep '^/' | sort -u; }
 is_kubeconfig() { grep -q -s -E 'client-certificate|certificate-authority' "$1"; }
 seen=' '
 
@@ -23,42 +24,43 @@ describe() {
   seen="$seen$real "
   if grep -q -e '^-----BEGIN CERTIFICATE' "$1"; then
     if grep -q -e 'PRIVATE KEY-----' "$1"; then key=$1; elif [ -f "${1%.crt}.key" ]; then key=${1%.crt}.key; else key=; fi
-    heading file "$1" "$real" "$key"; blocks CERTIFICATE < "$1"
+    heading file "$1" "$real" "$key"; pem_blocks CERTIFICATE < "$1"
   elif is_kubeconfig "$1"; then
     # With several clusters or users in a kubeconfig, this script cannot tell which belong together.
     for field in certificate-authority-data client-certificate-data; do
       [ "$(grep -o "$field" "$1" | wc -l)" -le 1 ] || return 0
     done
     for field in certificate-authority client-certificate; do
-      heading embedded "$1" "$real"; kubeconfig_value "$1" "$field-data" | base64 -d 2> /dev/null | blocks CERTIFICATE
+      heading embedded "$1" "$real"; kubeconfig_value "$1" "$field-data" | base64 -d 2> /dev/null | pem_blocks CERTIFICATE
     done
   elif ! grep -q -e 'PUBLIC KEY-----' "$1"; then  # the key of service accounts may have any name
     case $1 in *.crt) heading file "$1" "$real" ;; esac
   fi
 }
 
-# `describe_named USER`: the files that the input refers to, and those that its kubeconfigs and config files refer to.
-describe_named() {
-  for named in $(paths); do
+# `referenced_files USER`: the files that the input refers to, and those that its kubeconfigs and config files refer to.
+referenced_files() {
+  for named in $(absolute_paths); do
     [ -f "$named" ] || continue
     echo "$named $1"
     case $named in
       *.crt | *.pem | *.key) ;;
-      *) grep -I -s -i -E 'cert|ca-?file|kubeconfig' "$named" | paths | sed "s/\$/ $1/" ;;
+      *) grep -I -s -i -E 'cert|ca-?file|kubeconfig' "$named" | absolute_paths | sed "s/\$/ $1/" ;;
     esac
   done
 }
 
-list() {
+# Print `FILE [USER]` for each file that may contain a certificate. USER is the component that reads it.
+list_files() {
   for file in "$pki"/*.crt "$pki"/etcd/*.crt /etc/kubernetes/*.conf; do echo "$file"; done
   echo /root/.kube/config
   for use; do
-    [ ! -f "${use#*=}" ] || echo "${use#*=}" | describe_named "${use%%=*}"
+    [ ! -f "${use#*=}" ] || echo "${use#*=}" | referenced_files "${use%%=*}"
   done
-  node_units | while read -r program unit _; do
-    flags=$(unit_words "$unit" | flags_of "$program")
-    echo "$flags" | describe_named "$program"
-    [ "$program" = kubelet ] || continue
+  node_units | while read -r binary unit _; do
+    flags=$(unit_words "$unit" | flags_of "$binary")
+    echo "$flags" | referenced_files "$binary"
+    [ "$binary" = kubelet ] || continue
     directory=$(echo "$flags" | sed -n 's/^cert-dir=//p' | tail -n 1)
     for name in kubelet-client-current.pem kubelet-server-current.pem kubelet.crt; do
       echo "${directory:-/var/lib/kubelet/pki}/$name kubelet"
@@ -75,7 +77,7 @@ heading clock "$(date +%s)"
 heading pki "$pki"
 for path in "$pki" /etc/kubernetes/pki; do resolve "$path"; resolve "$path/etcd"; done
 if find_rancher; then heading rancher "$rancher"; fi
-list "$@" | while read -r file user; do describe "$file" "$user"; done
+list_files "$@" | while read -r file user; do describe "$file" "$user"; done
 for name in etcd kube-apiserver kube-controller-manager; do
   [ ! -f "$pods/$name.yaml" ] || { heading manifest "$name"; body < "$pods/$name.yaml"; }
 done
@@ -86,4 +88,4 @@ done | sort -u | while read -r path; do resolve "$path"; done
 for file in "$pki/ca.key" "$pki/etcd/ca.key" "$pki/front-proxy-ca.key" "$pki/sa.key"; do
   [ ! -f "$file" ] || heading key "$file" "$(digest "$file")"
 done
-[ ! -f "$pki/sa.pub" ] || { heading public; blocks '[A-Z ]*PUBLIC KEY' < "$pki/sa.pub"; }
+[ ! -f "$pki/sa.pub" ] || { heading public; pem_blocks '[A-Z ]*PUBLIC KEY' < "$pki/sa.pub"; }

@@ -1,3 +1,4 @@
+# The ConfigMaps with outdated CAs, the kubeconfig in cluster-info, and this node's CA file in base64.
 # Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/published.sh
 set -u

@@ -22,8 +22,9 @@ from orchestrator.kube.pem import load_certificates
 
 ADMIN_CONF = "/etc/kubernetes/admin.conf"
 CONTROLLER_MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
-#: As in places.sh.
-STAGE_DIRECTORY, KEPT_DIRECTORY = "/etc/kubernetes/next-authorities", "/etc/kubernetes/tmp"
+#: As in paths.sh.
+STAGE_DIRECTORY = "/etc/kubernetes/next-authorities"
+BACKUP_DIRECTORY = "/etc/kubernetes/tmp"
 #: The certificate with which the controller manager signs while `ca.crt` has two.
 #: Source: `pkg/controller/certificates/signer/ca_provider.go`: "expected 1 certificate"; kubernetes/kubeadm#1350.
 SIGNER = "ca-signer.crt"
@@ -100,8 +101,8 @@ class PemCertificate:
     @property
     def alternative_names(self) -> tuple[str, ...]:
         """The DNS names, in lower case, and the IP addresses for which the certificate is valid."""
-        found = (e.value for e in self.parsed.extensions if isinstance(e.value, x509.SubjectAlternativeName))
-        return tuple(str(name.value).lower() for name in next(found, ()))
+        extensions = (e.value for e in self.parsed.extensions if isinstance(e.value, x509.SubjectAlternativeName))
+        return tuple(str(name.value).lower() for name in next(extensions, ()))
 
     def is_valid(self, now: float) -> bool:
         """Return whether the certificate is neither expired nor dated in the future."""
@@ -122,17 +123,18 @@ def parse_certificates(text: str) -> tuple[PemCertificate, ...]:
 
 def _certificate(parsed: x509.Certificate) -> PemCertificate:
     def common_name(name: x509.Name) -> str:
-        return "".join(str(part.value) for part in name.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[:1])
+        attributes = name.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        return str(attributes[0].value) if attributes else ""
 
     return PemCertificate(
-        parsed.public_bytes(serialization.Encoding.PEM).decode(),
-        parsed.fingerprint(hashes.SHA256()).hex(),
-        common_name(parsed.subject),
-        common_name(parsed.issuer),
-        parsed.not_valid_before_utc.timestamp(),
-        parsed.not_valid_after_utc.timestamp(),
-        any(isinstance(e.value, x509.BasicConstraints) and e.value.ca for e in parsed.extensions),
-        parsed,
+        pem=parsed.public_bytes(serialization.Encoding.PEM).decode(),
+        fingerprint=parsed.fingerprint(hashes.SHA256()).hex(),
+        name=common_name(parsed.subject),
+        issuer=common_name(parsed.issuer),
+        valid_from=parsed.not_valid_before_utc.timestamp(),
+        expires=parsed.not_valid_after_utc.timestamp(),
+        is_ca=any(isinstance(e.value, x509.BasicConstraints) and e.value.ca for e in parsed.extensions),
+        parsed=parsed,
     )
 
 
@@ -187,8 +189,13 @@ class StagedReplacement:
 
     def trusted(self, ca: CaKind, phase: Phase) -> tuple[str, ...]:
         """Return what is trusted in a phase. kubeadm assumes that the first certificate in a file matches the key."""
-        order = {Phase.TRUST: ("old", "new"), Phase.DROP: ("new",)}.get(phase, ("new", "old"))
-        return tuple(self.public[f"{ca}.{which}"] for which in order)
+        old = self.public[f"{ca}.old"]
+        new = self.public[f"{ca}.new"]
+        if phase is Phase.TRUST:
+            return (old, new)
+        if phase is Phase.DROP:
+            return (new,)
+        return (new, old)
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,7 +240,8 @@ class HostCertificates:
         """`ADDRESS:PORT` of the host's API server."""
         flags = self.flags["kube-apiserver"]
         address = flags.get("advertise-address", "")
-        return f"{f'[{address}]' if ':' in address else address}:{flags.get('secure-port', '6443')}"
+        host = f"[{address}]" if ":" in address else address
+        return f"{host}:{flags.get('secure-port', '6443')}"
 
     @property
     def service_address(self) -> str:
@@ -280,7 +288,8 @@ class HostCertificates:
 
     def trusts(self, cas: Sequence[PemCertificate]) -> bool:
         """Return whether one of these CAs is trusted on this host."""
-        return any(c.is_among(cas) for file in self.files if file.first.is_ca for c in file.chain)
+        ca_files = [file for file in self.files if file.first.is_ca]
+        return any(trusted.is_among(cas) for file in ca_files for trusted in file.chain)
 
     def has_invalid_server(self) -> bool:
         """Return whether a certificate that the API server or etcd needs has expired, or is not valid yet."""
@@ -291,10 +300,15 @@ class HostCertificates:
 def parse_replacement(answer: Sections) -> StagedReplacement:
     """Return the replacement in an answer to `STAGE` or `CERTIFICATES`."""
     return StagedReplacement(
-        {section.words[0]: f"{section.text}\n" for section in answer.get("staged", ())},
-        {section.words[0]: section.words[1] for section in answer.get("staged-key", ())},
-        {section.words[0]: section.words[1] for section in answer.get("began", ())},
+        public={section.words[0]: f"{section.text}\n" for section in answer.get("staged", ())},
+        keys=_heading_pairs(answer, "staged-key"),
+        began=_heading_pairs(answer, "began"),
     )
+
+
+def _heading_pairs(answer: Sections, name: str) -> dict[str, str]:
+    """Return the keys and values of the sections with the heading `NAME KEY VALUE`."""
+    return {section.words[0]: section.words[1] for section in answer.get(name, ())}
 
 
 def parse_host_certificates(node: str, text: str) -> HostCertificates:
@@ -304,31 +318,41 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         raise FactUnreadable(
             f"{node}: cannot read the list of certificates", remedy=suggest.orchestrator("hosts check", node)
         )
-    uses = [section.words for section in answer.get("uses", ())]
-    files, damaged = [], []
-    for embedded, section in ((kind == "embedded", s) for kind in ("file", "embedded") for s in answer.get(kind, ())):
-        path, real, *key = section.words
-        if chain := parse_certificates(section.text):
-            users = tuple(sorted({user for user, used in uses if used == real}))
-            files.append(CertificateFile(path, chain, path if embedded else "".join(key), embedded, users))
-        elif section.text or not embedded:
-            damaged.append(path)
+    files, damaged = _parse_files(answer)
     flags = {
         section.words[0]: dict(Manifest(section.words[0], section.text).flags) for section in answer.get("manifest", ())
     }
     return HostCertificates(
-        node,
-        float(answer["clock"][0].words[0]),
-        answer["pki"][0].words[0],
-        {section.words[0]: section.words[1] for section in answer.get("directory", ())},
-        tuple(files),
-        tuple(damaged),
-        flags,
-        {section.words[0]: section.words[1] for section in answer.get("key", ())},
-        f"{answer.text('public')}\n".lstrip(),
-        "".join(section.words[0] for section in answer.get("rancher", ())),
-        parse_replacement(answer),
+        node=node,
+        clock=float(answer["clock"][0].words[0]),
+        pki=answer["pki"][0].words[0],
+        directories=_heading_pairs(answer, "directory"),
+        files=tuple(files),
+        damaged=tuple(damaged),
+        flags=flags,
+        keys=_heading_pairs(answer, "key"),
+        token_keys=f"{answer.text('public')}\n".lstrip(),
+        rancher=answer["rancher"][0].words[0] if "rancher" in answer else "",
+        replacement=parse_replacement(answer),
     )
+
+
+def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
+    """Return the certificate files and kubeconfigs of a host, and the paths of the damaged ones."""
+    uses = [section.words for section in answer.get("uses", ())]
+    files = []
+    damaged = []
+    for kind in ("file", "embedded"):
+        embedded = kind == "embedded"
+        for section in answer.get(kind, ()):
+            path, real_path, *optional_key = section.words
+            if chain := parse_certificates(section.text):
+                users = sorted({user for user, used_path in uses if used_path == real_path})
+                key = path if embedded else "".join(optional_key)
+                files.append(CertificateFile(path, chain, key=key, embedded=embedded, users=tuple(users)))
+            elif section.text or not embedded:  # a kubeconfig does not have to embed a certificate
+                damaged.append(path)
+    return files, damaged
 
 
 # ---- what changes ----------------------------------------------------------------------------------------------------
@@ -360,7 +384,9 @@ def is_due(file: CertificateFile, now: float) -> bool:
         return True
     if file.rotates:
         return file.first.lifetime_used(now) > ROTATED_AFTER
-    return not file.is_self_signed or file.first.lifetime_used(now) > 1 / 2
+    if file.is_self_signed:
+        return file.first.lifetime_used(now) > 1 / 2
+    return True
 
 
 def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> FileChange | None:
@@ -373,13 +399,13 @@ def renewal_of(file: CertificateFile, signers: Iterable[CertificateFile]) -> Fil
 
 def with_trust(chain: Iterable[PemCertificate], replacement: StagedReplacement, phase: Phase) -> str:
     """Return a list of trusted CAs as it has to be in a phase. CAs that are not replaced stay."""
-    listed = list(chain)
+    trusted = list(chain)
     for ca in replacement.cas:
-        both = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))
-        others = [certificate for certificate in listed if not certificate.is_among(both)]
-        if others != listed:
-            listed = [*parse_certificates("".join(replacement.trusted(ca, phase))), *others]
-    return "".join(certificate.pem for certificate in listed)
+        old_and_new = parse_certificates("".join(replacement.trusted(ca, Phase.TRUST)))
+        others = [certificate for certificate in trusted if not certificate.is_among(old_and_new)]
+        if others != trusted:
+            trusted = [*parse_certificates("".join(replacement.trusted(ca, phase))), *others]
+    return "".join(certificate.pem for certificate in trusted)
 
 
 def replacement_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> tuple[FileChange, ...]:
@@ -403,6 +429,7 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
 def _key_changes(
     host: HostCertificates, replacement: StagedReplacement, ca: CaKind, phase: Phase
 ) -> Iterator[FileChange]:
+    """Update the public keys of service accounts, and install the new private key once the new CA signs."""
     trusted = "".join(replacement.trusted(ca, phase))
     if ca is CaKind.SERVICE_ACCOUNTS and host.token_keys != trusted:
         yield FileChange(host.in_pki(ca.public), FileEdit.PUT, trusted)
@@ -414,21 +441,24 @@ def _key_changes(
 def _certificate_changes(
     host: HostCertificates, replacement: StagedReplacement, ca: CaKind, phase: Phase
 ) -> Iterator[FileChange]:
+    """Reissue the certificates from the old CA and, in the last phase, those with the cross-signed CA in the chain."""
     old = replacement.certificate(ca, "old")
     for file in host.leaves:
-        crossed = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
-        if file.key and (file.first.is_issued_by(old) or (crossed and phase is Phase.DROP)):
+        has_cross_certificate = any(link.pem == replacement.public.get(f"{ca}.cross") for link in file.chain)
+        if file.key and (file.first.is_issued_by(old) or (has_cross_certificate and phase is Phase.DROP)):
             yield FileChange(file.path, FileEdit.ISSUE, ca)
 
 
 def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
-    named = host.flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
-    if not named or CaKind.CLUSTER not in replacement.cas:
+    """Point the controller manager at `SIGNER` while `ca.crt` has two CAs, and back at `ca.crt` afterwards."""
+    current_path = host.flags.get("kube-controller-manager", {}).get(SIGNER_FLAG)
+    if not current_path or CaKind.CLUSTER not in replacement.cas:
         return
-    signing, file = replacement.trusted(CaKind.CLUSTER, phase)[0], host.file(host.in_pki(SIGNER))
+    signing = replacement.trusted(CaKind.CLUSTER, phase)[0]
+    file = host.file(host.in_pki(SIGNER))
     if phase is not Phase.DROP and (not file or file.first.pem != signing):
         yield FileChange(host.in_pki(SIGNER), FileEdit.PUT, signing)
     # The flag keeps its directory: a link to it may not exist in the container.
-    wanted = posixpath.join(posixpath.dirname(named), CaKind.CLUSTER.public if phase is Phase.DROP else SIGNER)
-    if named != wanted:
+    wanted = posixpath.join(posixpath.dirname(current_path), CaKind.CLUSTER.public if phase is Phase.DROP else SIGNER)
+    if current_path != wanted:
         yield FileChange(CONTROLLER_MANAGER, FileEdit.POINT, wanted)

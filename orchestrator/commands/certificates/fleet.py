@@ -19,17 +19,18 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common) -> None:
 
 def _read(cluster: FleetCluster) -> FleetCertificatesRow:
     result = fleet.repeat_for(cluster)
-    found = result.document(CertificateList)
-    if found is None:
+    listing = result.document(CertificateList)
+    if listing is None:
         return build(FleetCertificatesRow, cluster, result)
-    lasting = (each for each in found.certificates if each.due or not each.rotates)
+    # A certificate that the kubelet rotates only matters once it is overdue.
+    candidates = (each for each in listing.certificates if each.due or not each.rotates)
     return build(
         FleetCertificatesRow,
         cluster,
         result,
-        first=min(lasting, key=lambda each: each.ends, default=None),
-        due=sum(each.due for each in found.certificates),
-        unread=len(found.unread),
+        first=min(candidates, key=lambda each: each.ends, default=None),
+        due=sum(each.due for each in listing.certificates),
+        unread=len(listing.unread),
     )
 
 

@@ -63,11 +63,14 @@ class HostSession(Session):
     def _parse_failure(self, text: str) -> Response:
         """Return the response that kubectl or curl reports in an error message."""
         if match := _FROM_SERVER.match(text):
-            status, message = _STATUS.get(match[1] or "", 500), match[2]
+            status = _STATUS.get(match[1] or "", 500)
+            message = match[2]
         elif _INVALID.match(text):
-            status, message = 422, text
+            status = 422
+            message = text
         elif match := _FROM_CURL.search(text):
-            status, message = int(match[1]), text
+            status = int(match[1])
+            message = text
         else:
             last_line = text.rpartition("\n")[2]
             raise ApiError(f"{self._node}: admin.conf cannot read the cluster: {last_line}", remedy=hints.renew())

@@ -14,7 +14,13 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.inventory import node_at
 from orchestrator.cluster.topology import Topology, discover
 from orchestrator.commands.certificates import queries
-from orchestrator.commands.certificates.facts import CaKind, HostCertificates, PemCertificate, parse_certificates
+from orchestrator.commands.certificates.facts import (
+    CaKind,
+    CertificateFile,
+    HostCertificates,
+    PemCertificate,
+    parse_certificates,
+)
 from orchestrator.commands.certificates.steps import read_host
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
@@ -41,6 +47,11 @@ class Survey:
         """The reachable kubeadm control plane nodes."""
         return [host for _, host in sorted(self.hosts.items()) if host.is_control_plane]
 
+    @property
+    def files(self) -> list[CertificateFile]:
+        """The certificate files of all reachable hosts."""
+        return [file for host in self.hosts.values() for file in host.files]
+
     def read(self, app: Connection, nodes: Iterable[Node], skip: Collection[str]) -> None:
         """Read the hosts that have not been read yet."""
         new = {node.name: node for node in nodes if node.name not in self.nodes}
@@ -55,6 +66,7 @@ class Survey:
 
 
 def _read(app: Connection, node: Node) -> HostCertificates:
+    """Read a host. Without a boot ID or an explicit destination, its kubelet's certificate has to identify it."""
     app.machines.add_nodes([node])
     host = read_host(app.reader, node.name)
     if not node.boot_id and not destination_of(node) and host.kubelet_name not in ("", node.name):
@@ -65,59 +77,61 @@ def _read(app: Connection, node: Node) -> HostCertificates:
     return host
 
 
-def _in_any_boot(nodes: Iterable[Node]) -> tuple[Node, ...]:
+def _without_boot_ids(nodes: Iterable[Node]) -> tuple[Node, ...]:
     """Drop the boot IDs, which locked-out kubelets cannot update. Hosts are then identified by their certificates."""
     return tuple(replace(node, boot_id="") for node in nodes)
 
 
-def survey(app: Connection, named: Sequence[str], skip: Collection[str], say: Callable[[str], None]) -> Survey:
-    """Read all hosts except those to `skip`. `named` is `--via`, which only matters without the API."""
-    cluster, found = discover(app, named), Survey()
+def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say: Callable[[str], None]) -> Survey:
+    """Read all hosts except those to `skip`. `via` only matters without the API."""
+    cluster = discover(app, via)
+    survey = Survey()
     if cluster.api_error:
-        _read_without_api(cluster, found, skip, cluster.api_error, say)
+        _read_without_api(cluster, survey, skip, cluster.api_error, say)
     else:
-        found.listed = True
-        found.read(app, cluster.nodes, skip)
-        if not _has_only_static_pods(found):
+        survey.listed = True
+        survey.read(app, cluster.nodes, skip)
+        if not _has_only_static_pods(survey):
             with contextlib.suppress(ApiError):
-                found.read(app, cluster.services(all_nodes=False).places.values(), skip)
-    if unknown := sorted(set(skip) - found.skipped):
+                survey.read(app, cluster.services(all_nodes=False).places.values(), skip)
+    if unknown := sorted(set(skip) - survey.skipped):
         raise BadUsage(
-            f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(found.nodes), 20)}"
+            f'invalid --skip-node "{unknown[0]}": not found', remedy=f"the nodes are {names(list(survey.nodes), 20)}"
         )
-    return found
+    return survey
 
 
-def _has_only_static_pods(found: Survey) -> bool:
+def _has_only_static_pods(survey: Survey) -> bool:
     """Return whether API servers and etcd are on the nodes, so that no other host has certificates."""
-    return any("etcd" in host.flags or host.rancher for host in found.hosts.values())
+    return any("etcd" in host.flags or host.rancher for host in survey.hosts.values())
 
 
 def _read_without_api(
-    cluster: Topology, found: Survey, skip: Collection[str], why: ApiError, say: Callable[[str], None]
+    cluster: Topology, survey: Survey, skip: Collection[str], api_error: ApiError, say: Callable[[str], None]
 ) -> None:
     """Start with the control plane nodes from `--via` and the saved list. They know the nodes, or etcd's members."""
-    app, saved = cluster.app, _in_any_boot(cluster.nodes)
+    app = cluster.app
+    saved = _without_boot_ids(cluster.nodes)
     if not cluster.hosts:
-        why.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
-        raise why
-    say(f"the API is unavailable ({why}); continuing over SSH")
-    found.read(app, [_identify(app, host) for host in _in_any_boot(cluster.named)], skip)
-    found.read(app, (node for node in saved if node.control_plane), skip)
-    _refuse_other_cluster(app, found)
-    if nodes := next(filter(None, (list_nodes(app, host.node) for host in found.control_planes)), ()):
-        gone = found.unreached.keys() - {node.name for node in nodes}
-        found.unreached = {name: err for name, err in found.unreached.items() if name not in gone}
-        found.read(app, nodes, skip)
+        api_error.remedy = "to continue over SSH, pass a control plane node with --via [USER@]HOST"
+        raise api_error
+    say(f"the API is unavailable ({api_error}); continuing over SSH")
+    survey.read(app, [_identify(app, host) for host in _without_boot_ids(cluster.named)], skip)
+    survey.read(app, (node for node in saved if node.control_plane), skip)
+    _refuse_other_cluster(app, survey)
+    if nodes := _list_nodes_through_any(app, survey.control_planes):
+        gone = survey.unreached.keys() - {node.name for node in nodes}
+        survey.unreached = {name: err for name, err in survey.unreached.items() if name not in gone}
+        survey.read(app, nodes, skip)
         for node in nodes:
-            found.nodes[node.name] = replace(found.nodes[node.name], ready=node.ready, labels=node.labels)
-        found.listed = True
+            survey.nodes[node.name] = replace(survey.nodes[node.name], ready=node.ready, labels=node.labels)
+        survey.listed = True
     else:
-        found.read(app, saved, skip)
+        survey.read(app, saved, skip)
         if not saved:
-            found.read(app, _members(app, found), skip)
-    found.read(app, cluster.other_hosts, skip)
-    _refuse_other_cluster(app, found)
+            survey.read(app, _find_etcd_members(app, survey), skip)
+    survey.read(app, cluster.other_hosts, skip)
+    _refuse_other_cluster(app, survey)
 
 
 def _identify(app: Connection, host: Node) -> Node:
@@ -132,37 +146,55 @@ def list_nodes(app: Connection, control_plane: str) -> tuple[Node, ...]:
         listed = decoder(wire.ListObject[wire.NodeObject]).decode(answer.text("nodes"))
     except msgspec.MsgspecError:
         return ()
-    return _in_any_boot(node.fact() for node in listed.items or ())
+    return _without_boot_ids(node.fact() for node in listed.items or ())
 
 
-def _members(app: Connection, found: Survey) -> list[Node]:
+def _list_nodes_through_any(app: Connection, control_planes: Iterable[HostCertificates]) -> tuple[Node, ...]:
+    for host in control_planes:
+        if nodes := list_nodes(app, host.node):
+            return nodes
+    return ()
+
+
+def _find_etcd_members(app: Connection, survey: Survey) -> list[Node]:
     """Find the control plane nodes in etcd's database file. kubeadm names each member after its node."""
-    answers = (
-        sections(app.reader.ask(host.node, queries.MEMBERS, pod.data_dir))
-        for host in found.control_planes[:1]
-        for pod in read_pods(app.reader, host.node)
-        if pod.path.endswith("/etcd.yaml")
-    )
-    lines = [line.split() for answer in answers for line in answer.text("members").splitlines()]
-    return [node_at(words[1], urlsplit(words[0]).hostname or "", control_plane=True) for words in lines if words[1:]]
+    if not survey.control_planes:
+        return []
+    source = survey.control_planes[0].node
+    lines = []
+    for pod in read_pods(app.reader, source):
+        if pod.path.endswith("/etcd.yaml"):
+            answer = sections(app.reader.ask(source, queries.MEMBERS, pod.data_dir))
+            lines += answer.text("members").splitlines()
+    members = []
+    for fields in map(str.split, lines):
+        if len(fields) >= 2:  # a member that has never started has no name
+            peer_url, name = fields[:2]
+            members.append(node_at(name, urlsplit(peer_url).hostname or "", control_plane=True))
+    return members
 
 
-def _refuse_other_cluster(app: Connection, found: Survey) -> None:
+def _refuse_other_cluster(app: Connection, survey: Survey) -> None:
     """Raise unless all nodes trust the kubeconfig's CA or, without one, the CA of the first control plane node."""
-    known: tuple[PemCertificate, ...] = ()
-    whose = f"context {app.session.choice.context}"
+    cluster_cas: tuple[PemCertificate, ...] = ()
+    ca_origin = f"context {app.session.choice.context}"
     with contextlib.suppress(ApiError):
-        known = parse_certificates(app.session.identities.ca_pem.decode(errors="replace"))
-    for first in found.control_planes[:1]:
-        if not known and (file := first.file(first.in_pki(CaKind.CLUSTER.public))):
-            known, whose = file.chain, first.node
-    for host in found.control_planes:  # during a replacement, the cluster has two
-        both = parse_certificates("".join(host.replacement.public.get(f"cluster.{age}", "") for age in ("old", "new")))
-        known += both if any(certificate.is_among(known) for certificate in both) else ()
-    for host in found.hosts.values():
-        if known and (host.kubelet_name or host.is_control_plane) and not host.trusts(known):
+        cluster_cas = parse_certificates(app.session.identities.ca_pem.decode(errors="replace"))
+    if not cluster_cas and survey.control_planes:
+        first = survey.control_planes[0]
+        if file := first.file(first.in_pki(CaKind.CLUSTER.public)):
+            cluster_cas = file.chain
+            ca_origin = first.node
+    for host in survey.control_planes:  # during a replacement, the cluster has two
+        staged_cas = parse_certificates(
+            "".join(host.replacement.public.get(f"cluster.{age}", "") for age in ("old", "new"))
+        )
+        if any(certificate.is_among(cluster_cas) for certificate in staged_cas):
+            cluster_cas += staged_cas
+    for host in survey.hosts.values():
+        if cluster_cas and (host.kubelet_name or host.is_control_plane) and not host.trusts(cluster_cas):
             raise Refused(
-                f"{host.node} does not trust the CA of {whose}: it belongs to a different cluster, or the CA was "
+                f"{host.node} does not trust the CA of {ca_origin}: it belongs to a different cluster, or the CA was "
                 "replaced",
                 remedy=f"check --context and --via, get a new kubeconfig, or pass --skip-node {host.node}",
             )

@@ -2,15 +2,15 @@
 # one replaces its old file, which is backed up. Owners, modes and symbolic links are preserved.
 # The kubelet ignores manifests whose names begin with a dot. printf is built in, so no key is in an argument list.
 # Parameters: plan
-. ./commands/certificates/places.sh
+. ./commands/certificates/paths.sh
 set -eu; umask 077
-take_turn
-old=$(kept "$1") files=
-new_of() { echo "${1%/*}/.${1##*/}.orchestrator"; }
+lock_certificates
+backup=$(backup_directory "$1") files=
+temporary_path() { echo "${1%/*}/.${1##*/}.orchestrator"; }
 while read -r mode path content; do
-  path=$(readlink -f "$path"); new=$(new_of "$path"); files="$files $path"
-  if [ -e "$path" ] && [ ! -e "$old$path" ]; then
-    mkdir -p "$old${path%/*}"; cp -p "$path" "$old$path.part"; mv "$old$path.part" "$old$path"
+  path=$(readlink -f "$path"); new=$(temporary_path "$path"); files="$files $path"
+  if [ -e "$path" ] && [ ! -e "$backup$path" ]; then
+    mkdir -p "$backup${path%/*}"; cp -p "$path" "$backup$path.part"; mv "$backup$path.part" "$backup$path"
   fi
   rm -f "$new"
   [ "$mode" != remove ] || continue
@@ -20,7 +20,7 @@ while read -r mode path content; do
 done
 : > "$pending"
 for path in $files; do
-  new=$(new_of "$path")
+  new=$(temporary_path "$path")
   if [ -e "$new" ]; then mv "$new" "$path"; else rm -f "$path"; fi
   sync -d "${path%/*}"
 done

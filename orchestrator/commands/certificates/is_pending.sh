@@ -1,4 +1,5 @@
+# Print the heading `pending` if certificates have changed since the components last restarted.
 . ./cluster/facts/frame.sh
-. ./commands/certificates/places.sh
+. ./commands/certificates/paths.sh
 set -u
 [ ! -e "$pending" ] || heading pending

@@ -26,6 +26,7 @@ BACKDATE_S = 300.0
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 _PEM = serialization.Encoding.PEM
+_RSA_EXPONENT = 65537
 _RSA_BITS = {KeyAlgorithm.RSA_2048: 2048, KeyAlgorithm.RSA_3072: 3072, KeyAlgorithm.RSA_4096: 4096}
 _CURVES = {KeyAlgorithm.ECDSA_P256: ec.SECP256R1(), KeyAlgorithm.ECDSA_P384: ec.SECP384R1()}
 
@@ -52,27 +53,29 @@ class Issuer:
         It never outlives the issuer.
         """
         key = new_key(old.parsed.public_key(), policy.algorithm)
-        validity_s = policy.validity_s or max(YEAR_S, (old.expires - old.valid_from) // DAY_S * DAY_S)
-        return self.certify(old.parsed, key.public_key(), now, expires or now + validity_s, names), private_pem(key)
+        old_validity_days = (old.expires - old.valid_from) // DAY_S
+        validity_s = policy.validity_s or max(YEAR_S, old_validity_days * DAY_S)
+        certificate = self.certify(old.parsed, key.public_key(), now, expires or now + validity_s, names)
+        return certificate, private_pem(key)
 
     def certify(
         self,
-        like: x509.Certificate,
+        template: x509.Certificate,
         key: CertificatePublicKeyTypes,
         now: float,
         expires: float,
         names: Sequence[str] = (),
     ) -> bytes:
-        """Return a certificate for a key, with the subject and the extensions of `like`, and with more names."""
-        own = self.certificate.parsed
-        builder = _builder(like.subject, own.subject, key, now, min(expires, self.certificate.expires))
-        same_key = key == like.public_key()
-        for extension in _with_names(like, names):
+        """Return a certificate for a key, with the subject and the extensions of `template`, and with more names."""
+        ca = self.certificate.parsed
+        builder = _builder(template.subject, ca.subject, key, now, min(expires, self.certificate.expires))
+        same_key = key == template.public_key()
+        for extension in _with_names(template, names):
             if isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key:
                 continue
             if not isinstance(extension.value, x509.AuthorityKeyIdentifier):
                 builder = builder.add_extension(extension.value, extension.critical)
-        for extension in own.extensions:
+        for extension in ca.extensions:
             if isinstance(extension.value, x509.SubjectKeyIdentifier):
                 link = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
                 builder = builder.add_extension(link, critical=False)
@@ -93,15 +96,16 @@ def load_issuer(certificate: PemCertificate, key_pem: bytes, where: str) -> Issu
     return Issuer(certificate, key)
 
 
-def new_key(like: PublicKeyTypes, algorithm: KeyAlgorithm | None) -> PrivateKey:
+def new_key(template: PublicKeyTypes, algorithm: KeyAlgorithm | None) -> PrivateKey:
     """Return a new key of this algorithm, or else of the same kind and size."""
     if algorithm in _CURVES:
         return ec.generate_private_key(_CURVES[algorithm])
     if algorithm:
-        return rsa.generate_private_key(65537, _RSA_BITS[algorithm])
-    if isinstance(like, ec.EllipticCurvePublicKey):
-        return ec.generate_private_key(like.curve)
-    return rsa.generate_private_key(65537, max(2048, like.key_size if isinstance(like, rsa.RSAPublicKey) else 0))
+        return rsa.generate_private_key(_RSA_EXPONENT, _RSA_BITS[algorithm])
+    if isinstance(template, ec.EllipticCurvePublicKey):
+        return ec.generate_private_key(template.curve)
+    old_bits = template.key_size if isinstance(template, rsa.RSAPublicKey) else 0
+    return rsa.generate_private_key(_RSA_EXPONENT, max(2048, old_bits))
 
 
 def private_pem(key: PrivateKey) -> bytes:
@@ -117,14 +121,21 @@ def next_ca(ca: CaKind, old: Issuer, now: float, policy: IssuingPolicy) -> dict[
     """
     key = new_key(old.key.public_key(), policy.algorithm)
     # A different name, for clients that look up an issuer by its name alone.
-    common_name = f"{old.certificate.name.partition('@')[0][:50]}@{now:.0f}"
+    base_name = old.certificate.name.partition("@")[0]
+    common_name = f"{base_name[:50]}@{now:.0f}"  # a common name has at most 64 characters
     others = [part for part in old.certificate.parsed.subject if part.oid != x509.NameOID.COMMON_NAME]
     name = x509.Name([*others, x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
     usage = x509.KeyUsage(
-        digital_signature=True, key_cert_sign=True, key_encipherment=isinstance(key, rsa.RSAPrivateKey),
-        crl_sign=False, content_commitment=False, data_encipherment=False, key_agreement=False, encipher_only=False,
+        digital_signature=True,
+        key_cert_sign=True,
+        key_encipherment=isinstance(key, rsa.RSAPrivateKey),
+        crl_sign=False,
+        content_commitment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
         decipher_only=False,
-    )  # fmt: skip
+    )
     new = (
         _builder(name, name, key.public_key(), now, now + (policy.ca_validity_s or CA_VALIDITY_S))
         .add_extension(usage, critical=True)
@@ -146,14 +157,14 @@ def next_token_key(old: str, policy: IssuingPolicy) -> dict[str, bytes]:
     return {f"{CaKind.SERVICE_ACCOUNTS}.{which}": content for which, content in files.items()}
 
 
-def _with_names(like: x509.Certificate, added: Sequence[str]) -> list[x509.Extension[x509.ExtensionType]]:
+def _with_names(template: x509.Certificate, added: Sequence[str]) -> list[x509.Extension[x509.ExtensionType]]:
     """Return the extensions of a certificate, with more subject alternative names."""
-    extensions = {extension.oid: extension for extension in like.extensions}
+    extensions = {extension.oid: extension for extension in template.extensions}
     if added:
         oid = x509.SubjectAlternativeName.oid
         old = extensions.get(oid)
-        kept = list(old.value) if old else []
-        names = x509.SubjectAlternativeName(dict.fromkeys([*kept, *map(_general_name, added)]))
+        old_names = list(old.value) if old else []
+        names = x509.SubjectAlternativeName(dict.fromkeys([*old_names, *map(_general_name, added)]))
         extensions[oid] = x509.Extension(oid, bool(old and old.critical), names)
     return list(extensions.values())
 
@@ -168,7 +179,8 @@ def _general_name(name: str) -> x509.GeneralName:
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, now: float, expires: float
 ) -> x509.CertificateBuilder:
-    valid_from, end = (datetime.fromtimestamp(at, UTC) for at in (min(now, expires) - BACKDATE_S, expires))
+    valid_from = datetime.fromtimestamp(min(now, expires) - BACKDATE_S, UTC)
+    valid_until = datetime.fromtimestamp(expires, UTC)
     return (
         x509.CertificateBuilder()
         .issuer_name(issuer)
@@ -176,5 +188,5 @@ def _builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(valid_from)
-        .not_valid_after(end)
+        .not_valid_after(valid_until)
     )

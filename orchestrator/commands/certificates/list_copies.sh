@@ -16,15 +16,17 @@ encoded='LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t[A-Za-z0-9+/=]+'
 {
   values Secret '| base64decode' 'type!=kubernetes.io/service-account-token,type!=helm.sh/release.v1'
   values ConfigMap '' 'metadata.name!=kube-root-ca.crt'
-} | LC_ALL=C grep -a -o -E -e '^(object|unread) [^ ]+$' -e "$pem" -e "$encoded" | while read -r found; do
-  case $found in
-    LS0t*) printf '%s' "$found" | base64 -d 2> /dev/null | tr -d '\r\n' | LC_ALL=C grep -a -o -E -e "$pem" ;;
-    *) printf '%s\n' "$found" ;;
+} | LC_ALL=C grep -a -o -E -e '^(object|unread) [^ ]+$' -e "$pem" -e "$encoded" | while read -r match; do
+  case $match in
+    LS0t*) printf '%s' "$match" | base64 -d 2> /dev/null | tr -d '\r\n' | LC_ALL=C grep -a -o -E -e "$pem" ;;
+    *) printf '%s\n' "$match" ;;
   esac
 done | awk '
+  # Each line is an object, a kind that could not be read, or a certificate of the latest object.
   $1 == "object" { object = $2; next }
   $1 == "unread" { print "@@unread " $2; next }
   {
+    # Keep only the base64 text, without the PEM markers and escaped whitespace.
     gsub(/-----[A-Z ]*-----|\\+[nrt]|[\\ ]/, "")
     if ($0 == "") next
     if (!($0 in number)) { number[$0] = ++count; print "@@certificate " count " " $0 }

@@ -4,5 +4,6 @@
 . ./cluster/facts/frame.sh
 set -u
 heading members
+# Print `PEER_URL NAME` for each member.
 LC_ALL=C grep -a -o -s '"peerURLs":\["[^"]*"\],"name":"[^"]*"' "$1/member/snap/db" |
   cut -d '"' -f 8,4 | tr '"' ' ' | sort -u | body

@@ -28,36 +28,44 @@ class ListedCertificate:
     due: bool
 
 
-def listed(found: Survey, own: OwnKubeconfig, context: str, now: float, within_s: float) -> list[ListedCertificate]:
+def list_rows(
+    survey: Survey, user_config: OwnKubeconfig, context: str, now: float, within_s: float
+) -> list[ListedCertificate]:
     """Return the certificates on all hosts, and the user's own. Each CA is listed once per host."""
 
     def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
+        # A certificate that the kubelet rotates only counts once the kubelet is late.
         expires = certificate.expires <= now + within_s and (not file.rotates or is_due(file, now))
-        name = found.hosts[node].short_path(file.path) if node else file.path
+        name = survey.hosts[node].short_path(file.path) if node else file.path
         return ListedCertificate(node, name, file, certificate, due=expires or now < certificate.valid_from)
 
     rows = []
-    for node, host in sorted(found.hosts.items(), key=lambda item: (not item[1].is_control_plane, item[0])):
-        of_host = [row(node, file, file.first) for file in host.leaves]
+    for node, host in sorted(survey.hosts.items(), key=lambda item: (not item[1].is_control_plane, item[0])):
+        leaves = [row(node, file, file.first) for file in host.leaves]
         cas: dict[str, ListedCertificate] = {}
-        for file in (file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER)):
+        ca_files = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER)]
+        for file in ca_files:
             for certificate in file.chain:
                 cas.setdefault(certificate.fingerprint, row(node, file, certificate))
-        rows += sorted([*of_host, *cas.values()], key=lambda r: (day(r.certificate.expires), r.file.path))
-    if own.client:
-        rows.append(row(None, CertificateFile(f"context {context}", (own.client,), users=("you",)), own.client))
+        rows += sorted([*leaves, *cas.values()], key=lambda r: (day(r.certificate.expires), r.file.path))
+    if user_config.client:
+        rows.append(
+            row(None, CertificateFile(f"context {context}", (user_config.client,), users=("you",)), user_config.client)
+        )
     return rows
 
 
-def unread(found: Survey) -> list[str]:
+def unread(survey: Survey) -> list[str]:
     """Return why hosts or files are missing from the list."""
-    damaged = (f"{node}: {path} contains no certificate" for node, host in found.hosts.items() for path in host.damaged)
-    return [*map(str, found.unreached.values()), *damaged]
+    damaged = (
+        f"{node}: {path} contains no certificate" for node, host in survey.hosts.items() for path in host.damaged
+    )
+    return [*map(str, survey.unreached.values()), *damaged]
 
 
-def replacing(found: Survey) -> list[str]:
+def replacing(survey: Survey) -> list[str]:
     """Return the CAs whose replacement is in progress."""
-    return list(dict.fromkeys(str(a) for host in found.control_planes for a in host.replacement.cas))
+    return list(dict.fromkeys(str(ca) for host in survey.control_planes for ca in host.replacement.cas))
 
 
 def table(rows: Sequence[ListedCertificate], now: float, *, wide: bool = False) -> str:
@@ -80,10 +88,11 @@ def table(rows: Sequence[ListedCertificate], now: float, *, wide: bool = False) 
 
 def _summary(rows: Sequence[ListedCertificate], now: float) -> str:
     first = min(rows, key=lambda row: row.certificate.expires)
-    total, expiry = count(len(rows), "certificate"), day(first.certificate.expires)
+    total = count(len(rows), "certificate")
+    expiry = day(first.certificate.expires)
     lines = []
-    if expired := sum(row.certificate.expires <= now for row in rows):
-        lines.append(f"Expired: {expired} of {total}, the first on {expiry}")
+    if expired := [row for row in rows if row.certificate.expires <= now]:
+        lines.append(f"Expired: {len(expired)} of {total}, the first on {expiry}")
     if future := [row.certificate.valid_from for row in rows if now < row.certificate.valid_from]:
         lines.append(f"Not valid yet: {len(future)} of {total}, the last until {bodies.utc(max(future))}")
     return (
@@ -105,7 +114,9 @@ def _users(row: ListedCertificate) -> str:
     users = ", ".join(user.removeprefix("kube-") for user in row.file.users)
     if row.certificate.is_ca:
         return f"CA of {users}" if users else "CA"
-    return f"{users} (rotates)" if row.file.rotates else users or row.certificate.name
+    if row.file.rotates:
+        return f"{users} (rotates)"
+    return users or row.certificate.name
 
 
 def describe_due(rows: Sequence[ListedCertificate], within: str | None, now: float) -> Iterator[str]:
@@ -120,7 +131,7 @@ def describe_due(rows: Sequence[ListedCertificate], within: str | None, now: flo
     yield f"hint: {hints.replace_ca() if any(row.certificate.is_ca for row in due) else hints.renew()}"
 
 
-def document(found: Survey, rows: Sequence[ListedCertificate]) -> CertificateList:
+def document(survey: Survey, rows: Sequence[ListedCertificate]) -> CertificateList:
     """Return the list for `-o json`."""
     certificates = [
         {
@@ -137,10 +148,10 @@ def document(found: Survey, rows: Sequence[ListedCertificate]) -> CertificateLis
         }
         for row in rows
     ]
-    return bodies.build(CertificateList, certificates=certificates, unread=unread(found), replacing=replacing(found))
+    return bodies.build(CertificateList, certificates=certificates, unread=unread(survey), replacing=replacing(survey))
 
 
-def metrics(found: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
+def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
     """Return the text of the metrics file. If a file has two with the same name, the first to expire counts."""
     cluster = {"context": context or "in-cluster"}
     expires = {
@@ -151,6 +162,6 @@ def metrics(found: Survey, rows: Sequence[ListedCertificate], context: str, now:
     samples = [(cluster | dict(zip(labels, values, strict=True)), end) for values, end in sorted(expires.items())]
     return (
         gauge(f"{PREFIX}timestamp_seconds", "When the certificates were read.", [(cluster, now)])
-        + gauge(f"{PREFIX}unread", "How many hosts and files could not be read.", [(cluster, len(unread(found)))])
+        + gauge(f"{PREFIX}unread", "How many hosts and files could not be read.", [(cluster, len(unread(survey)))])
         + gauge(f"{PREFIX}expiration_timestamp_seconds", "When the certificate expires.", samples)
     )

@@ -14,7 +14,8 @@ from orchestrator.kube import kubeconfig
 from orchestrator.paths import replace_file
 
 #: Source: kubeadm's constants: the users of admin.conf and super-admin.conf.
-ADMIN, SUPER_ADMIN = "kubernetes-admin", "kubernetes-super-admin"
+ADMIN = "kubernetes-admin"
+SUPER_ADMIN = "kubernetes-super-admin"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,25 +51,26 @@ class OwnKubeconfig:
         return next(iter(self.certificate.certificates), None)
 
     @property
-    def can_take_key(self) -> bool:
+    def can_replace_key(self) -> bool:
         """Whether the certificate and key can be replaced without breaking another user with the same key."""
         if not (self.certificate.is_writable and self.key.is_writable):
             return False
         return _occurrences(self.key) <= _occurrences(self.certificate)
 
 
-def read_own(files: Sequence[str], context: str) -> OwnKubeconfig:
+def read_context(files: Sequence[str], context: str) -> OwnKubeconfig:
     """Read a context as it is now."""
     paths = tuple(map(Path, files))
     choice = kubeconfig.again(kubeconfig.Choice(paths, context, "", ""))
 
     def credential(entry: object, name: str) -> Credential:
+        """Read the field `NAME_data` of a cluster or user entry, or else the file in its field `NAME`."""
         if content := getattr(entry, f"{name}_data", b""):
             holders = (path for path in paths if path.is_file() and base64.b64encode(content) in path.read_bytes())
             return Credential(content, next((path.resolve() for path in holders), None), embedded=True)
-        named = Path(getattr(entry, name, ""))
-        if named.is_file() and os.access(named, os.R_OK):
-            return Credential(named.read_bytes(), named.resolve(), embedded=False)
+        file = Path(getattr(entry, name, ""))
+        if file.is_file() and os.access(file, os.R_OK):
+            return Credential(file.read_bytes(), file.resolve(), embedded=False)
         return Credential(b"", None, embedded=False)
 
     return OwnKubeconfig(
@@ -78,7 +80,7 @@ def read_own(files: Sequence[str], context: str) -> OwnKubeconfig:
     )
 
 
-def copy_of(path: Path, plan: str) -> Path:
+def backup_path(path: Path, plan: str) -> Path:
     """Return the path of the backup that a plan makes of a file."""
     return path.with_name(f"{path.name}.before-{plan}")
 
@@ -97,17 +99,18 @@ def replace_credentials(new: Mapping[Credential, bytes], plan: str) -> None:
                 files[old.path] = files.get(old.path, b"") + content
         for path, content in files.items():
             owner = path.stat()
-            if not copy_of(path, plan).exists():
-                replace_file(copy_of(path, plan), path.read_bytes())
+            if not backup_path(path, plan).exists():
+                replace_file(backup_path(path, plan), path.read_bytes())
             replace_file(path, content)
             if os.geteuid() == 0:  # under sudo, keep the files' owner
-                for written in (path, copy_of(path, plan)):
+                for written in (path, backup_path(path, plan)):
                     os.chown(written, owner.st_uid, owner.st_gid)
     except OSError as err:
         raise Refused(f"cannot write {err.filename}: {err.strerror}", remedy="fix that, then resume") from err
 
 
 def _occurrences(credential: Credential) -> int:
+    """Return how often a credential appears in its file. All of these copies would be replaced."""
     if credential.path and credential.embedded:
         return credential.path.read_bytes().count(base64.b64encode(credential.content))
     return 1

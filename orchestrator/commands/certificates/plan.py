@@ -24,8 +24,11 @@ from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.rolling.steps import TidyHost
 
-RENEW, REPLACE = "certificates-renew", "certificates-replace-ca"
-FILES_S, RESTART_S, GATE_S = 120.0, 420.0, 300.0
+RENEW = "certificates-renew"
+REPLACE = "certificates-replace-ca"
+FILES_S = 120.0
+RESTART_S = 420.0
+GATE_S = 300.0
 #: The workers restart their kubelets in this many waves at most.
 WORKER_WAVES = 10
 
@@ -57,7 +60,7 @@ def renew(rollout: Rollout, renewals: Mapping[str, tuple[Renewal, ...]], *, veri
     nodes = [node for node in (*rollout.servers, *rollout.workers) if renewals.get(node)]
     control_planes = [node for node in nodes if node in rollout.servers]
     files = {node: WriteFiles.Params(renewals=renewals[node]) for node in nodes}
-    _change_hosts(build, rollout, files, spared=[rollout.leader])
+    _change_hosts(build, rollout, files, keep_etcd=[rollout.leader])
     if control_planes and rollout.kubeconfig:
         build.add(control_planes[0], rollout.kubeconfig, FILES_S)
     if nodes and verify:
@@ -72,7 +75,8 @@ def phases_left(began: Collection[str], *, at_once: bool, keep_old: bool) -> tup
         return Phase.DROP, Phase.PODS
     phases = list(Phase)
     first = max((phases.index(Phase(name)) for name in began), default=0)
-    return tuple(phases[first : phases.index(Phase.PODS) if keep_old else None])
+    end = phases.index(Phase.PODS) if keep_old else len(phases)
+    return tuple(phases[first:end])
 
 
 def replace_cas(
@@ -84,10 +88,9 @@ def replace_cas(
     create: bool,
 ) -> Plan:
     """Take the cluster through these phases. With `create`, the first one creates the new CAs."""
-    build, source, control_planes = _builder(rollout), rollout.source, list(rollout.servers)
+    build = _builder(rollout)
+    source = rollout.source
     others = [node for node in rollout.servers if node != source]
-    # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
-    for_pods = not {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas)
     for phase in phases:
         created = tuple(cas) if create and phase is phases[0] else ()
         build.add(source, BeginPhase.Params(phase=phase, create=created), FILES_S)
@@ -96,20 +99,15 @@ def replace_cas(
         if phase is Phase.PODS:
             if CaKind.SERVICE_ACCOUNTS in cas:
                 build.add(source, RenewTokens.Params(), GATE_S)
-            if for_pods:
+            if _affects_pods(cas):
                 build.add(source, pods, None)
             continue
-        # The etcd leader comes last each time. Source: etcd, `longestConnected`: a leader that stops hands over to
-        # the member that restarted first.
-        turn = int(phase is Phase.DROP and Phase.TRUST in phases)
-        nodes = [*control_planes[turn:], *control_planes[:turn], *(rollout.workers if for_pods else ())]
-        spared = control_planes if phase is Phase.SWITCH or CaKind.ETCD not in cas else ()
-        _change_hosts(build, rollout, dict.fromkeys(nodes, WriteFiles.Params(phase=phase)), spared=spared)
-        if (own := rollout.kubeconfig) and CaKind.CLUSTER in cas:
-            login = "" if phase is Phase.TRUST else own.fingerprint
-            build.add(source, replace(own, phase=phase, fingerprint=login), FILES_S)
-        _wait_for_nodes(build, rollout, nodes)
-        build.add(source, PublishCas.Params(), GATE_S)
+        control_planes = list(rollout.servers)
+        if phase is Phase.DROP and Phase.TRUST in phases:
+            # The etcd leader comes last each time, and the restarts of the trust phase have moved it.
+            # Source: etcd, `longestConnected`: a leader that stops hands over to the member that restarted first.
+            control_planes = [*control_planes[1:], control_planes[0]]
+        _add_host_phase(build, rollout, cas, phase, control_planes)
     if Phase.DROP in phases and Phase.PODS in phases:
         for node in (*others, source):
             build.add(node, FinishReplacement.Params(), FILES_S)
@@ -117,26 +115,53 @@ def replace_cas(
     return build.plan(REPLACE, "replace CAs")
 
 
+def _affects_pods(cas: Collection[CaKind]) -> bool:
+    return CaKind.CLUSTER in cas or CaKind.SERVICE_ACCOUNTS in cas
+
+
+def _add_host_phase(
+    build: PlanBuilder, rollout: Rollout, cas: Collection[CaKind], phase: Phase, control_planes: Sequence[str]
+) -> None:
+    """Bring the hosts, the user's kubeconfig and the published CAs to the state of a phase."""
+    nodes = list(control_planes)
+    if _affects_pods(cas):
+        # Kubelets ask for new tokens when they start. Source: `pkg/kubelet/token`: their tokens are only in memory.
+        nodes += rollout.workers
+    restarts_etcd = CaKind.ETCD in cas and phase is not Phase.SWITCH
+    files = dict.fromkeys(nodes, WriteFiles.Params(phase=phase))
+    _change_hosts(build, rollout, files, keep_etcd=() if restarts_etcd else control_planes)
+    if rollout.kubeconfig and CaKind.CLUSTER in cas:
+        # The user keeps the old client certificate until all servers trust the new CA.
+        fingerprint = "" if phase is Phase.TRUST else rollout.kubeconfig.fingerprint
+        build.add(rollout.source, replace(rollout.kubeconfig, phase=phase, fingerprint=fingerprint), FILES_S)
+    _wait_for_nodes(build, rollout, nodes)
+    build.add(rollout.source, PublishCas.Params(), GATE_S)
+
+
 def _builder(rollout: Rollout) -> PlanBuilder:
     return PlanBuilder(
-        plan=rollout.name, source=rollout.source, lock=rollout.lock, without_api=True, policy=rollout.policy,
+        plan=rollout.name,
+        source=rollout.source,
+        lock=rollout.lock,
+        without_api=True,
+        policy=rollout.policy,
         control_planes=tuple(sorted(rollout.servers)),
-    )  # fmt: skip
+    )
 
 
 def _change_hosts(
-    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFiles.Params], *, spared: Collection[str]
+    build: PlanBuilder, rollout: Rollout, files: Mapping[str, WriteFiles.Params], *, keep_etcd: Collection[str]
 ) -> None:
     """Write the files and restart their readers: control plane nodes one at a time, then the workers in waves.
 
-    In a rolling restart, etcd keeps running on the `spared` nodes.
+    In a rolling restart, etcd keeps running on the `keep_etcd` nodes.
     """
 
     def restart(node: str) -> RestartReaders.Params:
         if node not in rollout.servers or rollout.at_once:
             return RestartReaders.Params()
-        peers = tuple(peer for peer in rollout.servers.items() if peer[0] != node)
-        spare_etcd = bool(peers) and node in spared
+        peers = tuple((peer, address) for peer, address in rollout.servers.items() if peer != node)
+        spare_etcd = bool(peers) and node in keep_etcd
         return RestartReaders.Params(peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd)
 
     def lane(node: str) -> list[Step[Any]]:
@@ -148,9 +173,10 @@ def _change_hosts(
             *handover.take_back(build, node, rollout.api_address),
         ]
 
-    control_planes, workers = [n for n in files if n in rollout.servers], [n for n in files if n not in rollout.servers]
-    for group, most in ((control_planes, len(control_planes)), (workers, WORKER_WAVES)):
-        waves = min(len(group), 1 if rollout.at_once else most)
+    control_planes = [node for node in files if node in rollout.servers]
+    workers = [node for node in files if node not in rollout.servers]
+    for group, max_waves in ((control_planes, len(control_planes)), (workers, WORKER_WAVES)):
+        waves = min(len(group), 1 if rollout.at_once else max_waves)
         for first in range(waves):
             build.wave(*map(lane, group[first::waves]))
 

@@ -30,23 +30,35 @@ def find_stale_pods(answer: Sections, since: str, token_secrets: Collection[str]
         return [line.split("|") for line in answer.text(name).splitlines()]
 
     deployments = {f"{namespace}/ReplicaSet/{name}": owner for namespace, name, owner in rows("replicasets")}
-    rolling = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
+    restartable = {f"{namespace}/{name}" for namespace, name, held in rows("controllers") if not held}
     clock = answer["clock"][0].words[0]
-    controllers, others = set(), []
+    controllers = set()
+    others = []
     for namespace, name, owner, created, started, volumes in rows("pods"):
-        mounted = (v == "token" or f"{namespace}/{v.removeprefix('secret:')}" in token_secrets for v in volumes.split())
-        if any(mounted) and any(not since or _last_start(created, start, clock) < since for start in started.split()):
-            controller = f"{namespace}/{deployments.get(f'{namespace}/{owner}', owner)}"
-            if controller in rolling:
-                controllers.add(controller)
-            else:
-                others.append(f"{namespace}/{name}")
+        if not _mounts_token(namespace, volumes.split(), token_secrets):
+            continue
+        start_times = [_last_start(created, start, clock) for start in started.split()]
+        if not any(not since or start < since for start in start_times):
+            continue
+        workload = deployments.get(f"{namespace}/{owner}", owner)
+        controller = f"{namespace}/{workload}"
+        if controller in restartable:
+            controllers.add(controller)
+        else:
+            others.append(f"{namespace}/{name}")
 
     def order(controller: str) -> tuple[bool, bool, str]:
         """The network and DNS come first: other pods need them to become ready."""
         return "/DaemonSet/" not in controller, not controller.startswith("kube-system/"), controller
 
     return StalePods(tuple(sorted(controllers, key=order)), tuple(others))
+
+
+def _mounts_token(namespace: str, volumes: Collection[str], token_secrets: Collection[str]) -> bool:
+    """Return whether a pod has a service account token. Each volume is `token` (projected) or `secret:NAME`."""
+    if "token" in volumes:
+        return True
+    return any(f"{namespace}/{volume.removeprefix('secret:')}" in token_secrets for volume in volumes)
 
 
 def _last_start(created: str, started: str, clock: str) -> str:
@@ -59,4 +71,4 @@ def _last_start(created: str, started: str, clock: str) -> str:
 
 def parse_tokens(answer: Sections) -> dict[str, tuple[str, ...]]:
     """Parse the response to `TOKENS`: `NAMESPACE/NAME` -> `filled` if the Secret has a token, and its signing key."""
-    return {name: tuple(words) for name, *words in map(str.split, answer.text("tokens").splitlines())}
+    return {name: tuple(fields) for name, *fields in map(str.split, answer.text("tokens").splitlines())}

@@ -23,9 +23,11 @@ from orchestrator.output.text import ago
 from orchestrator.text import names
 
 #: The values of `--accept`.
-ETCD_ALARM, UNVERIFIED, STALE_PODS = "etcd-alarm", "unverified", "stale-pods"
+ETCD_ALARM = "etcd-alarm"
+UNVERIFIED = "unverified"
+STALE_PODS = "stale-pods"
 #: A leader renews its lease every few seconds. This also allows for an election, and for clocks that differ.
-SILENT_S = 300.0
+MAX_LEASE_AGE_S = 300.0
 #: What install_files.sh and restart.sh call. iptables is optional: without it there is no detour.
 _BINARIES = ("awk", "base64", "chown", "flock", "readlink", "sync", "systemctl", "tail", "timeout")
 
@@ -62,12 +64,14 @@ def check_heartbeats(reader: ClusterReader, source: HostCertificates, *, repairs
             remedy=f"install kubectl on {source.node}: https://kubernetes.io/docs/tasks/tools/",
             with_flags=flags,
         )
-    if not repairs and (broken := sections(reader.ask(source.node, queries.HEARTBEATS)).text("broken")):
+    if repairs:
+        return
+    if api_error := sections(reader.ask(source.node, queries.HEARTBEATS)).text("broken"):
         admin = source.file(ADMIN_CONF)
         expired = admin is not None and not admin.first.is_valid(source.clock)
         remedy = f"make this work on {source.node}: kubectl --kubeconfig {ADMIN_CONF} get nodes,leases -A"
         raise Refused(
-            f"{source.node}: cannot verify with admin.conf that the nodes come back: {broken}",
+            f"{source.node}: cannot verify with admin.conf that the nodes come back: {api_error}",
             remedy=hints.renew(source.node) if expired else remedy,
             with_flags=flags,
         )
@@ -78,7 +82,10 @@ def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
     leases = parse_pairs(sections(reader.ask(source.node, queries.HEARTBEATS)), "leaders")
     for component in LEADERS:
         renewed = leases.get(component, "")
-        if renewed[:1].isdigit() and (age_s := source.clock - datetime.fromisoformat(renewed).timestamp()) > SILENT_S:
+        if not renewed[:1].isdigit():  # there is no lease, or kubectl has printed `<no value>`
+            continue
+        age_s = source.clock - datetime.fromisoformat(renewed).timestamp()
+        if age_s > MAX_LEASE_AGE_S:
             describe = suggest.kubectl("describe pods -n kube-system -l", f"component={component}")
             raise Refused(
                 f"{component} has not renewed its lease for {ago(age_s)}, and each phase needs it to be running",

@@ -1,4 +1,5 @@
-. ./commands/certificates/places.sh
+# Remove the temporary files of a CA replacement. The directory is renamed first, so it is never seen half deleted.
+. ./commands/certificates/paths.sh
 set -eu
 rm -f "$pki/ca-signer.crt"
 [ ! -d "$stage" ] || { rm -rf "$stage.part"; mv "$stage" "$stage.part"; }

@@ -15,8 +15,8 @@ from orchestrator.commands.certificates.command import (
     PreparedRun,
     can_ask_api,
     choose_source,
+    describe_skipped,
     kubeconfig_params,
-    left_out,
     plan_rollout,
     read_own_kubeconfig,
     read_settings,
@@ -42,27 +42,31 @@ from orchestrator.output.text import ago, count, day
 from orchestrator.text import names
 
 
-def prepare_renewal(app: Connection, found: Survey, only: Collection[str], options: Options) -> PreparedRun:
+def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], options: Options) -> PreparedRun:
     """Plan the renewal on these nodes; without any, on all."""
-    source = choose_source(found)
-    needed = [name for name in found.unreached if name in only or (not only and found.nodes[name].control_plane)]
-    refuse_unreached(found, needed)
-    refuse_wrong_clocks(app, found)
-    now, notes = app.clock.wall(), PlanNotes(warnings=list(left_out(found)))
+    source = choose_source(survey)
+    needed = [name for name in survey.unreached if name in only or (not only and survey.nodes[name].control_plane)]
+    refuse_unreached(survey, needed)
+    refuse_wrong_clocks(app, survey)
+    now = app.clock.wall()
+    notes = PlanNotes(warnings=list(describe_skipped(survey)))
     _refuse_invalid_or_external_ca(source, now)
-    hosts = [host for host in found.hosts.values() if not only or host.node in only]
+    hosts = [host for host in survey.hosts.values() if not only or host.node in only]
     renewals = {host.node: _find_renewals(host, source, now, notes) for host in hosts}
     renewals = {node: files for node, files in sorted(renewals.items()) if files}
     if renewals:
         total = count(sum(map(len, renewals.values())), "certificate")
         notes.summary.append(f"{total} on {names(list(renewals))}; the components that use them restart")
-    servers = {
-        node: [each.path for each in files] for node, files in renewals.items() if found.hosts[node].is_control_plane
+    control_plane_paths = {
+        node: [each.path for each in files] for node, files in renewals.items() if survey.hosts[node].is_control_plane
     }
-    rollout = plan_rollout(app, found, source, planner.RENEW, options, notes, restarts_servers=bool(servers))
-    if servers:
-        rollout = with_settings(rollout, read_settings(app, found, notes), found, servers, notes)
-        rollout = _with_renewed_kubeconfig(app, rollout, source, notes) if options.kubeconfig else rollout
+    rollout = plan_rollout(
+        app, survey, source, planner.RENEW, options, notes, restarts_servers=bool(control_plane_paths)
+    )
+    if control_plane_paths:
+        rollout = with_settings(rollout, read_settings(app, survey, notes), survey, control_plane_paths, notes)
+        if options.kubeconfig:
+            rollout = _with_renewed_kubeconfig(app, rollout, source, notes)
     notes.warnings += [
         f"{source.short_path(file.path)} expires on {day(file.first.expires)}, and so will the new certificates. "
         f"To replace it: {hints.replace_ca()}"
@@ -82,8 +86,10 @@ def _find_renewals(
     host: HostCertificates, source: HostCertificates, now: float, notes: PlanNotes
 ) -> tuple[Renewal, ...]:
     """Return the certificates to renew on a host, and warn about those that are due but not kubeadm's."""
-    renewals, foreign = [], []
-    for file in (file for file in host.leaves if is_due(file, now)):
+    renewals = []
+    foreign = []
+    due = [file for file in host.leaves if is_due(file, now)]
+    for file in due:
         change = renewal_of(file, source.signers)
         if change and (host.is_control_plane or host.kubelet_name):
             renewals.append(Renewal(file.path, file.first.fingerprint, change.value))
@@ -125,12 +131,12 @@ def _with_renewed_kubeconfig(
     app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes
 ) -> planner.Rollout:
     """Add the step for the user's kubeconfig, if that is a copy of admin.conf."""
-    own = read_own_kubeconfig(app)
-    client = own.client
+    user_config = read_own_kubeconfig(app)
+    client = user_config.client
     if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(CaKind.CLUSTER)):
         return rollout
-    if not own.can_take_key:
+    if not user_config.can_replace_key:
         notes.warnings.append(f"your kubeconfig cannot be edited; afterwards, copy {ADMIN_CONF} from {source.node}")
         return rollout
-    notes.summary.append(f"Update your certificate in {own.certificate.path} (a backup is kept)")
+    notes.summary.append(f"Update your certificate in {user_config.certificate.path} (a backup is kept)")
     return replace(rollout, kubeconfig=kubeconfig_params(app, client))

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from orchestrator.commands.certificates.facts import SIGNER, SIGNER_FLAG, CaKind, HostCertificates
 from orchestrator.errors import Refused
 
-#: The flags that have to point to kubeadm's files, for each CA that is replaced.
+#: The flags that have to point to kubeadm's files, for each CA that is replaced: CA, component, flag, allowed files.
 _FLAGS = (
     (CaKind.CLUSTER, "kube-apiserver", "client-ca-file", (CaKind.CLUSTER.public,)),
     (CaKind.CLUSTER, "kube-controller-manager", SIGNER_FLAG, (CaKind.CLUSTER.public, SIGNER)),
@@ -31,12 +31,10 @@ def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertif
     for ca in cas:
         if why := next(_obstacles(hosts, source, ca), ""):
             others = [each for each in default_cas(source) if not any(_obstacles(hosts, source, each))]
-            remedies = [f"to replace the others, pass --only {','.join(others)}"]
+            remedies = [f"to replace the others, pass --only {','.join(others)}"] if others else []
             by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public))
-            raise Refused(
-                f"the {ca} CA cannot be replaced: {why}",
-                remedy="\n".join([*(remedies if others else ()), _BY_MINIKUBE if by_minikube else _BY_HAND]),
-            )
+            remedies.append(_BY_MINIKUBE if by_minikube else _BY_HAND)
+            raise Refused(f"the {ca} CA cannot be replaced: {why}", remedy="\n".join(remedies))
 
 
 def _obstacles(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
@@ -52,7 +50,9 @@ def _obstacles(hosts: Collection[HostCertificates], source: HostCertificates, ca
 
 
 def _unusual_flags(host: HostCertificates, ca: CaKind) -> Iterator[str]:
-    for _, component, flag, usual in (row for row in _FLAGS if row[0] is ca):
+    for flag_ca, component, flag, usual in _FLAGS:
+        if flag_ca is not ca:
+            continue
         value = host.flags.get(component, {}).get(flag, "")
         if component not in host.flags:
             yield f"{component} is not a static pod on {host.node}"
@@ -61,16 +61,18 @@ def _unusual_flags(host: HostCertificates, ca: CaKind) -> Iterator[str]:
 
 
 def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
+    """Yield the signs that something other than kubeadm manages the CA, or depends on it."""
     file = source.file(source.in_pki(ca.public))
     if not file or len(file.chain) > 1 or not file.first.is_issued_by(file.first):
         yield f"{source.in_pki(ca.public)} on {source.node} is not a single self-signed certificate"
         return
     for host in hosts:
-        reached = (host.is_control_plane, bool(host.kubelet_name) and ca is CaKind.CLUSTER)
-        for leaf in (leaf for leaf in host.leaves if leaf.first.is_issued_by(file.first)):
-            service = "etcd" in leaf.users and "etcd" not in host.flags
-            if leaf.users and (service or not leaf.key or not any(reached)):
+        run_updates_host = host.is_control_plane or (bool(host.kubelet_name) and ca is CaKind.CLUSTER)
+        in_use = [leaf for leaf in host.leaves if leaf.users and leaf.first.is_issued_by(file.first)]
+        for leaf in in_use:
+            used_by_etcd_service = "etcd" in leaf.users and "etcd" not in host.flags
+            if used_by_etcd_service or not leaf.key or not run_updates_host:
                 yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
-    etcd_trusts = source.file(source.flags["kube-apiserver"].get("etcd-cafile", ""))
-    if "etcd" not in source.flags and etcd_trusts and file.first.is_among(etcd_trusts.chain):
+    etcd_ca_file = source.file(source.flags["kube-apiserver"].get("etcd-cafile", ""))
+    if "etcd" not in source.flags and etcd_ca_file and file.first.is_among(etcd_ca_file.chain):
         yield "an external etcd also uses it"

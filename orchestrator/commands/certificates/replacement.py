@@ -16,8 +16,8 @@ from orchestrator.commands.certificates.command import (
     PlanNotes,
     PreparedRun,
     choose_source,
+    describe_skipped,
     kubeconfig_params,
-    left_out,
     plan_rollout,
     read_own_kubeconfig,
     read_settings,
@@ -52,30 +52,32 @@ _PHASES = {
 }
 
 
-def prepare_replacement(app: Connection, found: Survey, options: ReplacementOptions) -> PreparedRun:
+def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOptions) -> PreparedRun:
     """Plan a replacement, or the rest of the one that is in progress."""
-    source = choose_source(found)
-    refuse_unreached(found, list(found.unreached))
-    staged, notes = source.replacement, PlanNotes(warnings=list(left_out(found)))
+    source = choose_source(survey)
+    refuse_unreached(survey, list(survey.unreached))
+    staged = source.replacement
+    notes = PlanNotes(warnings=list(describe_skipped(survey)))
     cas = staged.cas or options.only or default_cas(source)
     if options.only and set(options.only) != set(cas):
         raise BadUsage(f"a replacement of {', '.join(cas)} is in progress", remedy="omit --only to finish it")
     if not staged.cas:
-        refuse_unreplaceable(found.hosts.values(), source, cas)
-    refuse_wrong_clocks(app, found)
-    rollout = plan_rollout(app, found, source, planner.REPLACE, options, notes, restarts_servers=True)
-    phases = _choose_phases(app, found, source, rollout, keep_old=options.keep_old)
-    drops_first = phases == (Phase.DROP,)
-    repairs = drops_first or rollout.at_once
+        refuse_unreplaceable(survey.hosts.values(), source, cas)
+    refuse_wrong_clocks(app, survey)
+    rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
+    phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
+    # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
+    only_repairs_hosts = phases == (Phase.DROP,)
+    repairs = only_repairs_hosts or rollout.at_once
     preflight.check_heartbeats(app.reader, source, repairs=repairs, optional=False)
     if not repairs and not staged.cas:
         preflight.check_leaders(app.reader, source)
-    settings = read_settings(app, found, notes)
+    settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and not staged.cas:
         notes.summary.append(f"The new CAs are valid for {ago(settings.policy.ca_validity_s)}")
-    rollout = with_settings(rollout, settings, found, _find_reissued(found, source, cas), notes)
+    rollout = with_settings(rollout, settings, survey, _find_reissued(survey, source, cas), notes)
     pods = clients.PodRestarts()
-    if drops_first:
+    if only_repairs_hosts:
         notes.summary.append("The remaining nodes and the pods follow once the API is back")
         if options.restart_pods and not options.delete_emptydir_data:
             notes.summary.append("Workloads with an emptyDir are only restarted with --delete-emptydir-data")
@@ -91,16 +93,16 @@ def prepare_replacement(app: Connection, found: Survey, options: ReplacementOpti
         f"Hosts: {names([*rollout.servers, *rollout.workers])}",
         *(f"{number}. {_PHASES[phase]}" for number, phase in enumerate(phases, start=1)),
     ]
-    return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.left)
+    return PreparedRun(plan, (*lines, *notes.summary), tuple(notes.warnings), pods.not_restarted)
 
 
 def _choose_phases(
-    app: Connection, found: Survey, source: HostCertificates, rollout: planner.Rollout, *, keep_old: bool
+    app: Connection, survey: Survey, source: HostCertificates, rollout: planner.Rollout, *, keep_old: bool
 ) -> tuple[Phase, ...]:
     """Return the phases of this run. If hosts drop the old CAs before the pods restart, that is a separate run."""
     staged = source.replacement
-    invalid = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
-    if rollout.at_once and not invalid and Phase.DROP not in staged.began:
+    has_invalid_ca = not all(file.first.is_valid(app.clock.wall()) for file in source.signers)
+    if rollout.at_once and not has_invalid_ca and Phase.DROP not in staged.began:
         raise Refused(
             "no API server is ready",
             remedy=f"if certificates have expired or are not valid yet: {hints.renew()}",
@@ -113,23 +115,25 @@ def _choose_phases(
             "the old CAs cannot be kept: they are not valid, or are already being removed",
             remedy=f"continue without --keep-old: {hints.replace_ca()}",
         )
-    if not found.listed and not rollout.at_once:
+    if not survey.listed and not rollout.at_once:
         raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
     if phases[0] is Phase.DROP:
         # Predicting whether a pod comes back needs the API, and all nodes working again.
-        hosts = (found.hosts[node] for node in (*rollout.servers, *rollout.workers))
-        dropped = Phase.DROP in staged.began and not any(replacement_changes(h, staged, Phase.DROP) for h in hosts)
-        if not (dropped and found.listed):
+        hosts = (survey.hosts[node] for node in (*rollout.servers, *rollout.workers))
+        dropped = Phase.DROP in staged.began and not any(
+            replacement_changes(host, staged, Phase.DROP) for host in hosts
+        )
+        if not (dropped and survey.listed):
             return (Phase.DROP,)
     return phases
 
 
-def _find_reissued(found: Survey, source: HostCertificates, cas: Collection[CaKind]) -> dict[str, list[str]]:
+def _find_reissued(survey: Survey, source: HostCertificates, cas: Collection[CaKind]) -> dict[str, list[str]]:
     """Return the paths of the certificates from the old CAs, for each control plane node."""
     old = [clients.old_ca(source, each) for each in cas if each is not CaKind.SERVICE_ACCOUNTS]
     return {
         host.node: [file.path for file in host.leaves if any(map(file.first.is_issued_by, old))]
-        for host in found.control_planes
+        for host in survey.control_planes
     }
 
 
@@ -137,13 +141,14 @@ def _with_own_kubeconfig(
     app: Connection, rollout: planner.Rollout, source: HostCertificates, notes: PlanNotes, *, wanted: bool
 ) -> planner.Rollout:
     """Add the steps for the user's kubeconfig, or a warning if the user will be locked out."""
-    own, old = read_own_kubeconfig(app), clients.old_ca(source, CaKind.CLUSTER)
-    client = own.client if own.client and own.client.is_issued_by(old) else None
-    if not old.is_among(own.ca.certificates) and not client:
+    user_config = read_own_kubeconfig(app)
+    old = clients.old_ca(source, CaKind.CLUSTER)
+    client = user_config.client if user_config.client and user_config.client.is_issued_by(old) else None
+    if not old.is_among(user_config.ca.certificates) and not client:
         return rollout
-    if wanted and own.ca.is_writable and (not client or own.can_take_key):
+    if wanted and user_config.ca.is_writable and (not client or user_config.can_replace_key):
         what = "the CA and your certificate" if client else "the CA"
-        notes.summary.append(f"Update {what} in {own.ca.path} (a backup is kept)")
+        notes.summary.append(f"Update {what} in {user_config.ca.path} (a backup is kept)")
         return replace(rollout, kubeconfig=kubeconfig_params(app, client))
     notes.warnings.append(f"your kubeconfig is not updated; afterwards, copy {ADMIN_CONF} from {source.node}")
     return rollout
@@ -163,12 +168,14 @@ def _check_clients(
     )
     removes_ca = CaKind.CLUSTER in cas and not options.keep_old
     if removes_ca and pods.infrastructure and preflight.STALE_PODS not in options.accept:
-        _refuse_cutting_off(pods, began)
+        _refuse_stale_infrastructure(pods, began)
     if pods.rollouts:
         when = "when you finish the replacement" if options.keep_old else "one at a time"
         notes.summary.append(f"Restart workloads {when}: {names(pods.rollouts)}")
-    if pods.left:
-        notes.warnings.append(clients.describe_left(pods.left, old_is_trusted=Phase.DROP not in began))
+    if pods.not_restarted:
+        notes.warnings.append(
+            clients.describe_not_restarted(pods.not_restarted, old_is_trusted=Phase.DROP not in began)
+        )
     if pods.with_empty_dir:
         notes.warnings.append(f"--delete-emptydir-data would also restart {names(pods.with_empty_dir, 10)}")
     notes.warnings += [*pods.warnings, *clients.describe_copies(app, source, cas)]
@@ -179,9 +186,9 @@ def _check_clients(
     return pods
 
 
-def _refuse_cutting_off(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
+def _refuse_stale_infrastructure(pods: clients.PodRestarts, began: Mapping[str, str]) -> NoReturn:
     """Refuse to finish while workloads that others depend on trust only the old CA."""
-    lines = [f"  {name}: {pods.left[name]}" for name in pods.infrastructure]
+    lines = [f"  {name}: {pods.not_restarted[name]}" for name in pods.infrastructure]
     steps = [] if cutoff_of(began) else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
     steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
     remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]

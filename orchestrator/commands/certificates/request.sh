@@ -11,5 +11,6 @@ send() {
     *) echo "$1 $2 is not a dry run" >&2; return 1 ;;
   esac
 }
-if said=$(send "$@" 2>&1); then heading body; else heading failed; fi
-printf '%s\n' "$said" | grep -a -v -E '^(Warning: |[EW][0-9]{4} )' | body
+if output=$(send "$@" 2>&1); then heading body; else heading failed; fi
+# Leave out kubectl's warnings and log lines.
+printf '%s\n' "$output" | grep -a -v -E '^(Warning: |[EW][0-9]{4} )' | body

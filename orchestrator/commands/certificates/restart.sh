@@ -7,12 +7,12 @@
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh
 . ./maintenance/components/kubelet.sh
-. ./commands/certificates/places.sh
+. ./commands/certificates/paths.sh
 . ./maintenance/components/detour.sh
 . ./cluster/facts/pod_logs.sh
 . ./maintenance/components/stop.sh
 set -u
-take_turn
+lock_certificates
 [ -e "$pending" ] || exit 0
 
 { read -r peer; read -r site_pods; } < "$pending"
@@ -21,6 +21,7 @@ take_turn
 other_static_pods() {
   for name in $site_pods; do
     for pod in /var/log/pods/"$name"-*_*; do
+      # The directory's name ends with the pod's UID. That of a static pod is a hash, without dashes.
       case ${pod##*_} in *[!0-9a-f]*) continue ;; esac
       grep -l -s "pod${pod##*_}" /proc/[0-9]*/cgroup | cut -d / -f 3 | while read -r process; do
         grep -q -s -x pause "/proc/$process/comm" || echo "$process"
@@ -28,28 +29,30 @@ other_static_pods() {
     done
   done
 }
+# Succeed if all restarted components work. Otherwise, set `problem`.
 is_back() {
-  said="the kubelet is not running; see journalctl -u kubelet"
+  problem="the kubelet is not running; see journalctl -u kubelet"
   systemctl is-active --quiet kubelet || return
   [ -n "$address" ] || return 0
   for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do
     [ -f "$pods/$name.yaml" ] && ! runs "$name" || continue
-    said=$(last_log_line "$name")
-    said="$name is not running: ${said:-see crictl ps -a --name $name}"
+    problem=$(last_log_line "$name")
+    problem="$name is not running: ${problem:-see crictl ps -a --name $name}"
     return 1
   done
-  said=$(api get --raw /readyz) || {
-    failing=$(failing_checks "$said")
-    if [ -n "$failing" ]; then said="the API server is not ready (failing: $failing)"
-    else said="the API server is not ready: $(echo "$said" | tail -n 1 | cut -c -200)"; fi
+  problem=$(api get --raw /readyz) || {
+    failing=$(failing_checks "$problem")
+    if [ -n "$failing" ]; then problem="the API server is not ready (failing: $failing)"
+    else problem="the API server is not ready: $(echo "$problem" | tail -n 1 | cut -c -200)"; fi
     return 1
   }
 }
 
+# `address` is that of the host's API server, from with_own_api.sh. It is empty on a worker.
 at_exit 'start_kubelet; [ -z "$address" ] || end_detour'
-steady=$2 patience=$grace_s
+steady=$2 stop_timeout_s=$grace_s
 if [ -n "$address" ]; then
-  api get --raw /readyz > /dev/null || patience=$short_grace_s
+  api get --raw /readyz > /dev/null || stop_timeout_s=$short_grace_s
   end_detour
   if [ -n "$peer" ] && detour "${port:-6443}" "$1" "$peer"; then
     steady=1; sleep 1  # for the requests that have just arrived
@@ -61,16 +64,17 @@ systemctl stop kubelet || exit
 # These come first: kube-vip hands its address over through the API server.
 others=$(other_static_pods)
 terminate process "$others"
-await_stop process "$others" "$patience"
-for name in kube-controller-manager kube-scheduler kube-apiserver; do stop_component "$name" "$patience"; done
-[ -n "${3:-}" ] || stop_component etcd "$patience"
+await_stop process "$others" "$stop_timeout_s"
+for name in kube-controller-manager kube-scheduler kube-apiserver; do stop_component "$name" "$stop_timeout_s"; done
+[ -n "${3:-}" ] || stop_component etcd "$stop_timeout_s"
 start_kubelet
+# Wait up to four minutes, until the components have been up for `steady` seconds without a break.
 end=$(($(date +%s) + 240)) since=
 while :; do
   now=$(date +%s)
   if is_back; then since=${since:-$now}; else since=; fi
   [ -z "$since" ] || [ $((now - since)) -lt "$steady" ] || break
-  [ "$now" -lt "$end" ] || { echo "$said" >&2; exit 6; }
+  [ "$now" -lt "$end" ] || { echo "$problem" >&2; exit 6; }
   sleep 1
 done
 [ -z "$address" ] || end_detour

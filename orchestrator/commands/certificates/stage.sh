@@ -1,6 +1,6 @@
 # `describe_stage` reports the replacement that is in progress, without its private keys.
 . ./cluster/facts/frame.sh
-. ./commands/certificates/places.sh
+. ./commands/certificates/paths.sh
 digest() { sha256sum < "$1" | cut -d ' ' -f 1; }
 describe_stage() {
   for file in "$stage"/*; do

@@ -37,7 +37,7 @@ from orchestrator.commands.certificates.own_kubeconfig import (
     ADMIN,
     Credential,
     OwnKubeconfig,
-    read_own,
+    read_context,
     replace_credentials,
 )
 from orchestrator.engine.actions import Converge, StepContext
@@ -63,8 +63,10 @@ from orchestrator.text import names
 FILES_S = 120.0
 #: How long a restart waits for another API server to serve.
 PEER_WAIT_S = 60.0
-#: How long a restarted component has to stay up: an API server until load balancers notice it, and a kubelet.
-NOTICE_S, KUBELET_S = 10, 2
+#: How long a restarted API server has to stay up, so that load balancers notice it.
+API_SERVER_STEADY_S = 10
+#: How long a restarted kubelet has to stay up.
+KUBELET_STEADY_S = 2
 
 _GOALS = {
     Phase.TRUST: "trust the old and the new CAs",
@@ -112,7 +114,8 @@ def serves(reader: ClusterReader, node: str) -> bool:
 
 def run_script(writer: ClusterWriter, node: str, file: str, /, *, lines: Iterable[str] = (), **arguments: str) -> None:
     """Run one of this directory's scripts. Keys go through `lines`, its standard input."""
-    argv, stdin = invocation(script(__file__, file), **arguments), "".join(f"{line}\n" for line in lines).encode()
+    argv = invocation(script(__file__, file), **arguments)
+    stdin = "".join(f"{line}\n" for line in lines).encode()
     run_command(writer, node, argv, timeout_s=FILES_S, stdin=stdin, remedy=f"fix the problem on {node}, then resume")
 
 
@@ -122,16 +125,18 @@ def _read_file(writer: ClusterWriter, node: str, path: str) -> bytes:
 
 def _is_current(replacement: StagedReplacement, phase: Phase) -> bool:
     """Return whether the phase is the latest that has begun. Steps of an earlier one would revert the hosts."""
-    return [each for each in Phase if each in replacement.began][-1:] == [phase]
+    begun = [each for each in Phase if each in replacement.began]
+    return bool(begun) and begun[-1] == phase
 
 
-def _issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
+def _read_issuer(writer: ClusterWriter, source: str, name: str) -> issuing.Issuer:
     """Return a new CA by its name, or one that is in use by the path of its certificate."""
     if name.startswith("/"):
-        listed = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
-        if not listed:
+        certificates = parse_certificates(_read_file(writer, source, name).decode(errors="replace"))
+        if not certificates:
             raise Refused(f"{source}: {name} contains no certificate", remedy="restore the file, then resume")
-        certificate, key = listed[0], re.sub(r"\.crt$", ".key", name)
+        certificate = certificates[0]
+        key = re.sub(r"\.crt$", ".key", name)
     else:
         certificate = read_replacement(writer, source).certificate(CaKind(name), "new")
         key = f"{STAGE_DIRECTORY}/{name}.key"
@@ -157,12 +162,15 @@ class BeginPhase(Converge):
         same: bool  # the node has the same ones, or none
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        own, source = (read_replacement(reader, node) for node in (step.node, step.params.source))
-        return self.Facts(began=sorted(own.began), staged=bool(source.cas), same=own.keys in ({}, source.keys))
+        on_node = read_replacement(reader, step.node)
+        on_source = read_replacement(reader, step.params.source)
+        same = not on_node.keys or on_node.keys == on_source.keys
+        return self.Facts(began=sorted(on_node.began), staged=bool(on_source.cas), same=same)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the host has recorded the phase."""
-        phase, create = step.params.phase or Phase.TRUST, step.params.create
+        phase = step.params.phase or Phase.TRUST
+        create = step.params.create
         if not facts.same:
             return Blocked(
                 f"the new CAs on {step.node} differ from those on {step.params.source}",
@@ -176,7 +184,8 @@ class BeginPhase(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        source, files = step.params.source, {}
+        source = step.params.source
+        files = {}
         if not facts.staged:
             if not step.params.create:
                 blocked = superseded()
@@ -196,7 +205,7 @@ class BeginPhase(Converge):
             if ca is CaKind.SERVICE_ACCOUNTS:
                 files |= issuing.next_token_key(source.token_keys, params.policy)
             else:
-                old = _issuer(writer, source.node, source.in_pki(ca.public))
+                old = _read_issuer(writer, source.node, source.in_pki(ca.public))
                 files |= issuing.next_ca(ca, old, now, params.policy)
         return files
 
@@ -222,9 +231,8 @@ class WriteFiles(Converge):
         CONFIRMED = True
 
         renewals: tuple[Renewal, ...] = ()
-        added_names: tuple[
-            tuple[str, tuple[str, ...]], ...
-        ] = ()  # paths, each with the names that its certificate gains
+        #: Paths, each with the names that its certificate gains.
+        added_names: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         files: list[str] | None  # those that have to change, or None if the replacement is in another phase
@@ -245,8 +253,10 @@ class WriteFiles(Converge):
         return Done(_GOALS[step.params.phase] if step.params.phase else f"{len(step.params.renewals)} renewed")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        source, phase, host = step.params.source, step.params.phase, read_host(writer, step.node)
-        issuer = cache(partial(_issuer, writer, source))
+        source = step.params.source
+        phase = step.params.phase
+        host = read_host(writer, step.node)
+        issuer = cache(partial(_read_issuer, writer, source))
         cross = read_replacement(writer, source).public.get("cluster.cross", "") if phase is Phase.SWITCH else ""
 
         def issue(file: CertificateFile, ca: str) -> tuple[bytes, bytes]:
@@ -256,19 +266,18 @@ class WriteFiles(Converge):
             certificate, key = issuer(ca).reissue(file.first, run.clock.wall(), policy, names=added)
             if phase is None:
                 return certificate + "".join(link.pem for link in file.chain[1:]).encode(), key
-            shown = cross if ca == CaKind.CLUSTER and file.first.is_serving else ""
-            return certificate + shown.encode(), key
+            if ca == CaKind.CLUSTER and file.first.is_serving:  # for clients that only trust the old CA
+                certificate += cross.encode()
+            return certificate, key
 
         files = new_contents(
-            host, self._changes(writer, step, host) or (), issue=issue,
-            read=partial(_read_file, writer, step.node), read_key=partial(_read_file, writer, source),
-        )  # fmt: skip
-        lines = (
-            f"{644 if path.endswith('.crt') else 600} {path} {base64.b64encode(content).decode()}"
-            if content
-            else f"remove {path}"
-            for path, content in files.items()
+            host,
+            self._changes(writer, step, host) or (),
+            issue=issue,
+            read=partial(_read_file, writer, step.node),
+            read_key=partial(_read_file, writer, source),
         )
+        lines = [_install_line(path, content) for path, content in files.items()]
         run.guard()
         run_script(writer, step.node, "install_files.sh", plan=step.params.plan, lines=lines)
 
@@ -279,11 +288,21 @@ class WriteFiles(Converge):
         if phase := step.params.phase:
             replacement = read_replacement(reader, step.params.source)
             return replacement_changes(host, replacement, phase) if _is_current(replacement, phase) else None
-        return [
-            FileChange(file.path, FileEdit.ISSUE if renewal.ca_path else FileEdit.REMOVE, renewal.ca_path)
-            for renewal in step.params.renewals
-            if (file := host.file(renewal.path)) and file.first.fingerprint == renewal.fingerprint
-        ]
+        changes = []
+        for renewal in step.params.renewals:
+            file = host.file(renewal.path)
+            if file and file.first.fingerprint == renewal.fingerprint:
+                edit = FileEdit.ISSUE if renewal.ca_path else FileEdit.REMOVE
+                changes.append(FileChange(file.path, edit, renewal.ca_path))
+        return changes
+
+
+def _install_line(path: str, content: bytes | None) -> str:
+    """Return the input line of install_files.sh that writes or removes a file."""
+    if not content:
+        return f"remove {path}"
+    mode = "644" if path.endswith(".crt") else "600"
+    return f"{mode} {path} {base64.b64encode(content).decode()}"
 
 
 class RestartReaders(Converge):
@@ -304,11 +323,11 @@ class RestartReaders(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         pending: bool  # files have changed since the last restart
-        trace: str  # the `JobStatus.state` of the restart
+        job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of the restart
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
-        return self.Facts(pending=pending, trace=reader.job_status(step.node, _job(step)).state if pending else "")
+        return self.Facts(pending=pending, job_state=reader.job_status(step.node, _job(step)).state if pending else "")
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the components have restarted since the last change."""
@@ -316,21 +335,22 @@ class RestartReaders(Converge):
         return Needed(what) if facts.pending or not history.has_started else Done(what)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        params, peer = step.params, ""
-        if params.peers and facts.trace != "running":
+        params = step.params
+        peer = ""
+        if params.peers and facts.job_state != "running":
             if serves(writer, step.node):  # otherwise no client is affected, and the restart may be the repair
                 if not params.spare_etcd:
-                    wait_for_quorum_without(writer, step, facts.trace, run)
+                    wait_for_quorum_without(writer, step, facts.job_state, run)
                 peer = self._wait_for_peer(writer, step, run)
             else:
                 peer = _serving_peer(writer, params)
         run.guard()
-        steady_s = KUBELET_S
+        steady_s = KUBELET_STEADY_S
         if step.node in params.control_planes or params.peers:
-            steady_s = NOTICE_S if params.peers else 0
+            steady_s = API_SERVER_STEADY_S if params.peers else 0
             run.emit("step.progress", doing="restarting the control plane", api_down=True)
         # A resumed run finds the command by its arguments. What may differ by then is passed in a file.
-        if facts.trace != "running":
+        if facts.job_state != "running":
             readers = certificate_readers(read_pods(writer, step.node), writer.layout(step.node).pki)
             pods = " ".join(f"{pod.namespace}_{pod.pod_name}" for pod in readers)
             run_script(writer, step.node, "note_peer.sh", peer=peer if params.detour else "", site_pods=pods)
@@ -344,18 +364,19 @@ class RestartReaders(Converge):
         check_result(writer.host(step.node), done, remedy=f"fix the problem on {step.node}, then resume")
 
     def _wait_for_peer(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> str:
-        found = [""]
+        peer = ""
 
         def check() -> str:
-            found[0] = _serving_peer(writer, step.params)
-            return "" if found[0] else "no other API server is ready"
+            nonlocal peer
+            peer = _serving_peer(writer, step.params)
+            return "" if peer else "no other API server is ready"
 
         if why := poll_until_clear(run, check, PEER_WAIT_S):
             raise Refused(
                 f"{step.node}: its API server has to restart, but {why}",
                 remedy="repair another control plane node, then resume",
             )
-        return found[0]
+        return peer
 
 
 def _serving_peer(reader: ClusterReader, params: RestartReaders.Params) -> str:
@@ -380,50 +401,57 @@ class UpdateKubeconfig(Converge):
         fingerprint: str = ""  # of the certificate that is replaced; "" if the user keeps the credentials
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        trust: str  # the CAs that the kubeconfig should have, or "" if it has them
-        login: bool  # it has the old certificate
+        new_cas: str = msgspec.field(name="trust")  # the CAs that the kubeconfig should have, or "" if it has them
+        has_old_certificate: bool = msgspec.field(name="login")
         paths: list[str]  # the files that change
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        own = read_own(step.params.files, step.params.context)
-        trust = self._trust(reader, step.params, own)
-        login = bool(own.client and own.client.fingerprint == step.params.fingerprint)
+        user_config = read_context(step.params.files, step.params.context)
+        new_cas = self._new_cas(reader, step.params, user_config)
+        has_old_certificate = bool(user_config.client and user_config.client.fingerprint == step.params.fingerprint)
         paths = []
-        if trust or step.params.phase:
-            paths.append(own.ca.path)
-        if login:
-            paths.append(own.certificate.path)
-        return self.Facts(trust=trust, login=login, paths=[str(path) for path in dict.fromkeys(paths)])
+        if new_cas or step.params.phase:
+            paths.append(user_config.ca.path)
+        if has_old_certificate:
+            paths.append(user_config.certificate.path)
+        return self.Facts(
+            new_cas=new_cas, has_old_certificate=has_old_certificate, paths=[str(path) for path in dict.fromkeys(paths)]
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the context has the CAs of the phase, and no longer the old certificate."""
-        if facts.trust or facts.login or (step.params.phase and not history.has_started):
+        if facts.new_cas or facts.has_old_certificate or (step.params.phase and not history.has_started):
             return Needed(f"{', '.join(facts.paths)} on this machine; a backup is kept next to it")
         return Done(f"context {step.params.context}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         params = step.params
-        own = read_own(params.files, params.context)
-        new: dict[Credential, bytes] = {own.ca: facts.trust.encode()} if facts.trust else {}
-        if facts.login and own.client:
+        user_config = read_context(params.files, params.context)
+        new: dict[Credential, bytes] = {user_config.ca: facts.new_cas.encode()} if facts.new_cas else {}
+        if facts.has_old_certificate and user_config.client:
             admin = read_host(writer, step.node).file(ADMIN_CONF)
-            if admin and admin.embedded and admin.first.name == own.client.name == ADMIN:
-                certificate, key = admin.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
+            if admin and admin.embedded and admin.first.name == user_config.client.name == ADMIN:
+                certificate = admin.first.pem.encode()
+                key = embedded_key(_read_file(writer, step.node, ADMIN_CONF))
             else:  # any other user keeps their identity and their expiry date
-                in_use = read_host(writer, params.source).in_pki(CaKind.CLUSTER.public)
-                issuer = _issuer(writer, params.source, CaKind.CLUSTER if params.phase else in_use)
-                expires = own.client.expires if params.phase and own.client.expires > run.clock.wall() else None
-                certificate, key = issuer.reissue(own.client, run.clock.wall(), params.policy, expires=expires)
-            shared = own.key == own.certificate
-            new |= {own.certificate: certificate + key} if shared else {own.key: key, own.certificate: certificate}
+                current_ca_path = read_host(writer, params.source).in_pki(CaKind.CLUSTER.public)
+                issuer = _read_issuer(writer, params.source, CaKind.CLUSTER if params.phase else current_ca_path)
+                client = user_config.client
+                expires = client.expires if params.phase and client.expires > run.clock.wall() else None
+                certificate, key = issuer.reissue(client, run.clock.wall(), params.policy, expires=expires)
+            if user_config.key == user_config.certificate:  # one file contains both
+                new[user_config.certificate] = certificate + key
+            else:
+                new[user_config.key] = key
+                new[user_config.certificate] = certificate
         run.guard()
         replace_credentials(new, params.plan)
 
-    def _trust(self, reader: ClusterReader, params: UpdateKubeconfig.Params, own: OwnKubeconfig) -> str:
+    def _new_cas(self, reader: ClusterReader, params: UpdateKubeconfig.Params, user_config: OwnKubeconfig) -> str:
         """Return the CAs that the context has to trust; "" if it already trusts them."""
         if params.phase is None:
             return ""
-        trusted = own.ca.certificates
+        trusted = user_config.ca.certificates
         wanted = with_trust(trusted, read_replacement(reader, params.source), params.phase)
         return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
 
