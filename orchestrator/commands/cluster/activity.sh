@@ -1,3 +1,4 @@
+# Report the state of these units, the running containers (all, and those of each pod), and the mounted volumes.
 # $1 units; $2 … pods, as NAMESPACE/NAME
 . ./cluster/facts/frame.sh
 . ./commands/cluster/units.sh
@@ -6,7 +7,7 @@ set -u
 use_units "$1"
 find_runtime_client
 shift
-for unit in $given; do
+for unit in $unit_names; do
   state=$(property "$unit" ActiveState)
   heading unit "$unit"; echo "$state" | body
   # Source: systemd.journal-fields(7): unlike `--unit`, this match leaves out systemd's own lines about the unit.

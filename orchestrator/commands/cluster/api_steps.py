@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.cluster import order
-from orchestrator.commands.cluster.host_steps import CAUSE, failing_unit, read_activity
+from orchestrator.commands.cluster.host_steps import MAX_CAUSE_LENGTH, failing_unit, read_activity
 from orchestrator.commands.cluster.order import LEFT_OUT, STOPPED, ApplicationState, StagedApplication
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.clock import Clock
@@ -33,18 +33,27 @@ from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.text import elapsed, names, shorten
 
 #: The kinds of runs.
-STOP, START = "cluster-stop", "cluster-start"
+STOP = "cluster-stop"
+START = "cluster-start"
 REQUEST_S = 30.0
 #: An unreachable API server is not tried again for this long. Otherwise a preview would wait for it in each step.
-SILENT_S = 1.0
+API_RETRY_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
 _RUN_LOCK = f"{_LEASES}/{permissions.NAME}"
 _NO_API = "once the API is up"
 
 
+def skip_node_flags(hosts: Sequence[str]) -> list[str]:
+    """Return the arguments that leave these hosts out of a suggested command."""
+    flags = []
+    for host in hosts:
+        flags += ["--skip-node", host]
+    return flags
+
+
 def start_command(without: Sequence[str] = ()) -> suggest.Suggestion:
     """Suggest starting the cluster without exactly these hosts. The user's other options are kept."""
-    flags = [word for name in without for word in ("--skip-node", name)]
+    flags = skip_node_flags(without)
     return suggest.orchestrator("cluster start", *flags).keeping_options(without=("--skip-node",))
 
 
@@ -56,18 +65,19 @@ class ApiProbe:
     """Detects quickly that the API is down. Other requests would wait a minute for it."""
 
     def __init__(self) -> None:
-        self._last = (-math.inf, "")
+        self._failed_at = -math.inf
+        self._error = ""
 
-    def why(self, reader: ClusterReader, clock: Clock) -> str:
+    def error(self, reader: ClusterReader, clock: Clock) -> str:
         """Return why the API is unreachable; "" if it responds."""
-        at, why = self._last
-        if clock.now() - at < SILENT_S:
-            return why
+        if clock.now() - self._failed_at < API_RETRY_S:
+            return self._error
         try:
             reader.ping_api()
         except ApiError as err:
-            self._last = (clock.now(), str(err))
-            return str(err)
+            self._error = str(err)
+            self._failed_at = clock.now()
+            return self._error
         return ""
 
 
@@ -88,17 +98,17 @@ class TaintNodes(Converge):
         ON_NODE = False
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        open: list[str]  # the nodes without the taint
+        untainted: list[str] = msgspec.field(name="open")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(open=[node.name for node in reader.nodes() if not _is_tainted(node)])
+        return self.Facts(untainted=[node.name for node in reader.nodes() if not _is_tainted(node)])
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        return Needed(str(STOPPED), again=True) if facts.open else Done("all are tainted")
+        return Needed(str(STOPPED), again=True) if facts.untainted else Done("all are tainted")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        run_all(facts.open, lambda name: writer.add_taint(writer.node(name), STOPPED))
+        run_all(facts.untainted, lambda name: writer.add_taint(writer.node(name), STOPPED))
 
 
 class DeletePods(Converge):
@@ -126,10 +136,12 @@ class DeletePods(Converge):
         pods: list[str]  # those that are left
         attached: list[str]  # the volumes that are still attached
 
-    def _left(self, reader: ClusterReader, params: DeletePods.Params) -> dict[StagedApplication, list[Pod]]:
+    def _remaining_pods(self, reader: ClusterReader, params: DeletePods.Params) -> dict[StagedApplication, list[Pod]]:
+        """Return the pods of each application that still run or terminate on the stopping nodes."""
+
         def occupies(pod: Pod) -> bool:
-            ending = pod.deleting_since is not None and pod.kept_s(self.clock.wall()) is None
-            return pod.node in params.nodes and (ending or not pod.finished)
+            terminating = pod.deleting_since is not None and pod.kept_s(self.clock.wall()) is None
+            return pod.node in params.nodes and (terminating or not pod.finished)
 
         groups = order.group_pods(filter(occupies, reader.pods()), reader.workloads())
         return {each: groups[each.key] for each in params.applications if each.key in groups}
@@ -138,7 +150,7 @@ class DeletePods(Converge):
         params = step.params
         nodes = [node for node in reader.nodes() if node.name in params.nodes] if params.volumes else []
         return self.Facts(
-            pods=[pod.key for pods in self._left(reader, params).values() for pod in pods],
+            pods=[pod.key for pods in self._remaining_pods(reader, params).values() for pod in pods],
             attached=[volume for node in nodes for volume in node.attached_volumes if volume in params.volumes],
         )
 
@@ -155,9 +167,11 @@ class DeletePods(Converge):
                 raise Refused(f"cannot delete pod {pod.key}: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
 
         def delete_next() -> str:
-            left = self._left(writer, step.params)
+            remaining = self._remaining_pods(writer, step.params)
             run.waiting()
-            due = {pod.key: pod for each, pods in left.items() for pod in order.next_to_delete(each, pods)}
+            due: dict[str, Pod] = {}
+            for application, pods in remaining.items():
+                due |= {pod.key: pod for pod in order.next_to_delete(application, pods)}
             run_all(due, lambda key: delete(due[key]))
             decision = self.decide(self.probe(writer, step), step, History())
             return decision.why if isinstance(decision, Needed) else ""
@@ -217,7 +231,7 @@ class AwaitNodes(Wait):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         problems: list[str]
-        silent: bool  # the API is down
+        api_down: bool = msgspec.field(name="silent")
         late: list[str]  # the nodes with problems
 
     def __init__(self, tools: Tools | None = None) -> None:
@@ -225,6 +239,7 @@ class AwaitNodes(Wait):
         self._leases = LeaseAge(self.clock)
 
     def _problem(self, reader: ClusterReader, params: AwaitNodes.Params, name: str) -> str:
+        """Return why a node is not back yet; "" if it is back, or was deleted."""
         if find_node(reader, name) is None:
             return ""
         if problem := node_problem(self._leases, reader, name):
@@ -232,20 +247,21 @@ class AwaitNodes(Wait):
             return f"{name}: {unit}" if unit else problem
         pods = [pod for pod in reader.pods_on(name).pods if pod.ready and not pod.mirror]
         running = read_activity(reader, name).containers
-        old = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
-        return f"{name} has not yet updated the status of {names(old, 1)}" if old else ""
+        # A status is outdated if it lists a container, as `RUNTIME://ID`, that is not running.
+        outdated = [pod.key for pod in pods if any(each.partition("://")[2] not in running for each in pod.containers)]
+        return f"{name} has not yet updated the status of {names(outdated, 1)}" if outdated else ""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if why := self.tools.shared(ApiProbe).why(reader, self.clock):
-            return self.Facts(problems=[why], silent=True, late=[])
+        if why := self.tools.shared(ApiProbe).error(reader, self.clock):
+            return self.Facts(problems=[why], api_down=True, late=[])
         problems = run_all(step.params.nodes, partial(self._problem, reader, step.params))
         late = [name for name, problem in problems.items() if problem]
-        return self.Facts(problems=[problems[name] for name in late], silent=False, late=late)
+        return self.Facts(problems=[problems[name] for name in late], api_down=False, late=late)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.problems:
             return Done("all are Ready")
-        return Needed(_NO_API if facts.silent and not history.has_started else names(facts.problems, 2))
+        return Needed(_NO_API if facts.api_down and not history.has_started else names(facts.problems, 2))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         def problems() -> str:
@@ -264,21 +280,23 @@ class AwaitNodes(Wait):
 
 def read_application_states(reader: ClusterReader, params: AwaitApplications.Params) -> tuple[ApplicationState, ...]:
     """Compare the applications with their state before the stop."""
-    pods, workloads, known = reader.pods(), reader.workloads(), {node.name for node in reader.nodes()}
+    pods = reader.pods()
+    workloads = reader.workloads()
+    known = {node.name for node in reader.nodes()}
     applications = params.applications
     if applications is None:
         applications = order.desired_applications(workloads, known - {*params.nodes})
     return order.application_states(applications, pods, workloads, known & {*params.nodes})
 
 
-def _first_cause(reader: ClusterReader, short: Sequence[ApplicationState]) -> str:
+def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) -> str:
     """Quote why a controller creates no pods (`FailedCreate`), or else why a pod is not ready."""
-    lacking = [each for each in short if each.lacks_pods]
+    lacking = [each for each in degraded if each.lacks_pods]
     for each in lacking[:MAX_CAUSES]:
         if each.workload and (says := why_short(reader, each.workload)):
-            return f"{each.application.name}: {shorten(says, CAUSE)}"
-    causes = find_causes(reader, [pod for each in short for pod in each.unready], ())
-    return f"{causes[0].of}: {shorten(causes[0].says, CAUSE)}" if causes else ""
+            return f"{each.application.name}: {shorten(says, MAX_CAUSE_LENGTH)}"
+    causes = find_causes(reader, [pod for each in degraded for pod in each.unready], ())
+    return f"{causes[0].of}: {shorten(causes[0].says, MAX_CAUSE_LENGTH)}" if causes else ""
 
 
 class AwaitApplications(Wait):
@@ -298,19 +316,21 @@ class AwaitApplications(Wait):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         problem: str
-        silent: bool  # the API is down
+        api_down: bool = msgspec.field(name="silent")
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        if why := self.tools.shared(ApiProbe).why(reader, self.clock):
-            return self.Facts(problem=why, silent=True)
-        short = [each for each in read_application_states(reader, step.params) if not each.is_ready]
-        cause = _first_cause(reader, short)
-        return self.Facts(problem="; ".join(filter(None, [names([*map(str, short)]), cause])), silent=False)
+        if why := self.tools.shared(ApiProbe).error(reader, self.clock):
+            return self.Facts(problem=why, api_down=True)
+        degraded = [each for each in read_application_states(reader, step.params) if not each.is_ready]
+        problem = names([str(state) for state in degraded])
+        if cause := _first_cause(reader, degraded):
+            problem += f"; {cause}"
+        return self.Facts(problem=problem, api_down=False)
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.problem:
             return Done("all are ready")
-        return Needed(_NO_API if facts.silent and not history.has_started else facts.problem)
+        return Needed(_NO_API if facts.api_down and not history.has_started else facts.problem)
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Facts, run: StepContext) -> None:
         poll_until_clear(run, lambda: self.probe(writer, step).problem, step.timeout_s or math.inf)
@@ -344,12 +364,15 @@ class Admit(RunOnce):
     ) -> None:
         applications = step.params.applications or ()
         run.guard()
-        self._close_other_nodes(writer, step.params.nodes)
+        self._taint_skipped_nodes(writer, step.params.nodes)
 
         def admit_next() -> str:
             refusal = self._admit(writer, applications, run.waiting, in_order=True)
             problem = self.probe(writer, step).problem
-            return f"{problem.partition('; ')[0]}; {refusal}" if problem and refusal else problem
+            if problem and refusal:  # the refusal is a better explanation than the cause that the probe found
+                unready, _, _ = problem.partition("; ")
+                return f"{unready}; {refusal}"
+            return problem
 
         if problem := poll_until_clear(run, admit_next, step.params.wait_limit_s):
             self._admit(writer, applications, run.waiting, in_order=False)
@@ -358,7 +381,7 @@ class Admit(RunOnce):
     def result(self, facts: AwaitApplications.Facts, step: Step[Params]) -> str:
         return "its pods may start"
 
-    def _close_other_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
+    def _taint_skipped_nodes(self, writer: ClusterWriter, started: Sequence[str]) -> None:
         """Keep the admitted pods off the nodes that were not `started`. Those still count as Ready for a while.
 
         Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
@@ -379,18 +402,18 @@ class Admit(RunOnce):
         """Add the toleration to the pods that are due. If a pod does not get it, return why; it then starts last."""
 
         def tolerate(pod: Pod) -> None:
-            objects, path = writer.objects(), pod_path(pod)
-            if found := objects.found(path):
+            objects = writer.objects()
+            path = pod_path(pod)
+            if manifest := objects.found(path):
                 added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
-                spec = {"tolerations": [*found["spec"].get("tolerations", ()), added]}
+                spec = {"tolerations": [*manifest["spec"].get("tolerations", ()), added]}
                 objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", exists=True)
 
         groups = order.group_pods(writer.pods(), writer.workloads())
-        due = [
-            pod
-            for each in applications
-            for pod in order.next_to_admit(groups.get(each.key, ()), ordered=in_order and each.ordered)
-        ]
+        due: list[Pod] = []
+        for application in applications:
+            pods = groups.get(application.key, ())
+            due += order.next_to_admit(pods, ordered=in_order and application.ordered)
         guard()
         return next((str(outcome.error) for outcome in attempt_all(due, tolerate) if outcome.error), "")
 
@@ -413,10 +436,10 @@ class UntaintNodes(Converge):
         tainted: list[str] | None  # None while the API is down
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        if self.tools.shared(ApiProbe).why(reader, self.clock):
+        if self.tools.shared(ApiProbe).error(reader, self.clock):
             return self.Facts(tainted=None)
         return self.Facts(
-            tainted=[n.name for n in reader.nodes() if _is_tainted(n) and n.name not in step.params.absent]
+            tainted=[node.name for node in reader.nodes() if _is_tainted(node) and node.name not in step.params.absent]
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

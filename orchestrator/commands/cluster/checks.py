@@ -36,14 +36,19 @@ def check_not_managed(nodes: Sequence[Node]) -> None:
 
 def check_stoppable(reader: ClusterReader, hosts: Sequence[ClusterHost], running: RunningCluster) -> None:
     """Refuse if the stop would kill this process, or could not stop containers."""
-    own = socket.gethostname() if "KUBERNETES_SERVICE_HOST" in os.environ else ""
-    if pod := next((pod for pod in running.pods if pod.name == own), None):
+    this_pod = socket.gethostname() if "KUBERNETES_SERVICE_HOST" in os.environ else ""
+    if pod := next((pod for pod in running.pods if pod.name == this_pod), None):
         raise Refused(
             f"this command runs in pod {pod.key}, so it would stop itself", remedy="run it outside the cluster"
         )
     stopping = {host.name for host in hosts}
-    others = [n.name for n in running.nodes if n.name in stopping and not n.container_runtime.startswith("containerd")]
-    clients = run_all(others, lambda name: read_activity(reader, name).client)
+    # containerd comes with its own client, ctr. Other runtimes need crictl.
+    need_crictl = [
+        node.name
+        for node in running.nodes
+        if node.name in stopping and not node.container_runtime.startswith("containerd")
+    ]
+    clients = run_all(need_crictl, lambda name: read_activity(reader, name).client)
     if lacking := [name for name, client in clients.items() if client != "crictl"]:
         raise Refused(
             f"crictl cannot reach the container runtime on {names(lacking)}",

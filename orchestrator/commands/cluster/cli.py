@@ -103,11 +103,11 @@ def stop(
     )
     app = application(common)
     request = power.prepare_stop(app, options, say, warn)
-    dry = common.dry_run is not DryRunChoice.NONE
+    dry_run = common.dry_run is not DryRunChoice.NONE
     plan = perform.verified(app, planner.stop(request))
-    outcome = _run(app, plan, output.stop_text(request, verbose=dry or common.verbose))
+    outcome = _run(app, plan, output.stop_text(request, verbose=dry_run or common.verbose))
     more = output.document([(each, None) for each in request.record.applications])
-    if dry:
+    if dry_run:
         table = f"The cluster would be stopped{perform.suffix(app)}."
     else:
         table = output.stopped_text(request, outcome.took_s, to or [str(runs.snapshots())])
@@ -142,14 +142,16 @@ def start(
 
     It works from any machine, and also after an interrupted stop or a power outage.
     """
-    timeout_s, stage_s = duration(timeout, "--timeout") or None, duration(stage_timeout, "--stage-timeout")
-    dry = common.dry_run is not DryRunChoice.NONE
+    timeout_s = duration(timeout, "--timeout") or None
+    stage_s = duration(stage_timeout, "--stage-timeout")
+    dry_run = common.dry_run is not DryRunChoice.NONE
     app = application(common)
-    request = power.prepare_start(app, via, split(skip_nodes), timeout_s, 0.0 if dry else timeout_s, warn)
+    wait_for_hosts_s = 0.0 if dry_run else timeout_s
+    request = power.prepare_start(app, via, split(skip_nodes), timeout_s, wait_for_hosts_s, warn)
     plan = planner.start(replace(request, stage_s=stage_s))
     if not request.obstacle:
         plan = perform.verified(app, plan)
-    outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry or common.verbose))
+    outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry_run or common.verbose))
     if outcome.exit_code:
         table = f"The cluster would be started{perform.suffix(app)}."
         perform.finish(app, outcome, common.output, "started", table=table)
@@ -166,10 +168,10 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
 
 def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
     """Return the result of a start: its extra JSON fields, its text, and the exit code."""
-    waited = next(outcome.plan.steps_of(AwaitApplications.Params), None)
-    if waited is None or not shown:
+    wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)
+    if wait_step is None or not shown:
         return {}, "", 0
-    states = read_application_states(app.reader, waited.params)
+    states = read_application_states(app.reader, wait_step.params)
     absent = next(outcome.plan.steps_of(UntaintNodes.Params)).params.absent
     text = output.started_text(states, absent, outcome.took_s if outcome.run else None)
     return output.document([(each.application, each.ready) for each in states]), text, 0
@@ -177,7 +179,10 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[s
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a stop: its JSON outcome, and its text."""
-    return "as it was found", "" if outcome.exit_code else result(app, outcome)[1]
+    text = ""
+    if not outcome.exit_code:
+        _, text, _ = result(app, outcome)
+    return "as it was found", text
 
 
 def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:

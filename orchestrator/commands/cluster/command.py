@@ -14,12 +14,12 @@ from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.cluster import checks, order
-from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes, start_command
+from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes, skip_node_flags, start_command
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_notes
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
-from orchestrator.commands.cluster.survey import CLOCK_S, PowerSurvey, survey
+from orchestrator.commands.cluster.survey import MAX_CLOCK_SKEW_S, PowerSurvey, survey_hosts
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
@@ -39,7 +39,7 @@ from orchestrator.text import names
 from orchestrator.transport.local import is_this_machine
 
 #: A stop warns about certificates that expire within this time.
-SOON_S = 30 * 86400.0
+EXPIRY_WARNING_S = 30 * 86400.0
 
 Say = Callable[[str], None]
 
@@ -59,49 +59,74 @@ class StopOptions:
 
 def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> StopRequest:
     """Read the cluster. If an earlier stop has taken the API down, its record is used instead."""
-    found = survey(app, options.via, options.without, 0.0)
-    name, running, backup = runs.plan_name(STOP, app.clock.wall()), None, None
+    survey = survey_hosts(app, options.via, options.without, 0.0)
+    name = runs.plan_name(STOP, app.clock.wall())
+    running = None
+    backup = None
     if options.poweroff:
-        checks.check_can_power_off(app.reader, found.hosts)
-    if found.api_error:
-        if found.record is None:
-            raise found.api_error
-        _check_api_is_down(app, found.hosts, found.api_error)
-        say(f"{found.record.owner} stopped the cluster at {utc(found.record.at)}; stopping whatever still runs")
-        record = msgspec.structs.replace(found.record, plan=name)
+        checks.check_can_power_off(app.reader, survey.hosts)
+    if survey.api_error:
+        if survey.record is None:
+            raise survey.api_error
+        _check_api_is_down(app, survey.hosts, survey.api_error)
+        say(f"{survey.record.owner} stopped the cluster at {utc(survey.record.at)}; stopping whatever still runs")
+        record = msgspec.structs.replace(survey.record, plan=name)
     else:
         app.check_not_locked()
-        checks.check_etcd_accepts_writes(app.reader, found.hosts)
-        running = _read_cluster(app, found.nodes, options.without)
-        checks.check_stoppable(app.reader, found.hosts, running)
+        checks.check_etcd_accepts_writes(app.reader, survey.hosts)
+        running = _read_cluster(app, survey.nodes, options.without)
+        checks.check_stoppable(app.reader, survey.hosts, running)
         for note in running.forecast.notes:
             warn(f"warning: {note}")
         applications = order.stage_applications(
             running, options.stages, delete_emptydir_data=options.delete_emptydir_data
         )
-        applications = order.as_first_found(applications, found.record.applications if found.record else ())
-        at = min(notes.clock for notes in found.notes.values())
-        record = StopRecord(name, app.owner, at, app.session.ca_sha256, found.hosts, applications)
+        applications = order.with_earlier_ready_pods(applications, survey.record.applications if survey.record else ())
+        record = StopRecord(
+            plan=name,
+            owner=app.owner,
+            at=min(notes.clock for notes in survey.notes.values()),
+            ca_sha256=app.session.ca_sha256,
+            hosts=survey.hosts,
+            applications=applications,
+        )
         if app.reader.autoscaled():
             warn("warning: the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first")
-        for text in _boot_warnings(app, [node for node in found.nodes if node.name not in options.without]):
+        for text in _boot_warnings(app, [node for node in survey.nodes if node.name not in options.without]):
             warn(f"warning: {text}")
-        try:
-            backup = backups.prepare(app, options.backup, say) if options.backup else None
-        except OrchestratorError as err:
-            err.remedy += "\nor skip the backup with --no-snapshot"
-            raise
-    for text in _certificate_warnings(found, app.clock.wall()):
+        if options.backup:
+            backup = _prepare_backup(app, options.backup, say)
+    for text in _certificate_warnings(survey, app.clock.wall()):
         warn(f"warning: {text}")
-    here = next((host.name for host in found.hosts if is_this_machine(host.place)), "")
+    here = next((host.name for host in survey.hosts if is_this_machine(host.as_node)), "")
     cluster_name = app.session.choice.context or app.session.server
-    return StopRequest(record, found.hosts, cluster_name, running, backup, options.poweroff, here, options.timeout_s)
+    return StopRequest(
+        record=record,
+        hosts=survey.hosts,
+        cluster_name=cluster_name,
+        running=running,
+        backup=backup,
+        poweroff=options.poweroff,
+        here=here,
+        timeout_s=options.timeout_s,
+    )
+
+
+def _prepare_backup(app: Connection, request: BackupRequest, say: Say) -> Plan:
+    try:
+        return backups.prepare(app, request, say)
+    except OrchestratorError as err:
+        err.remedy += "\nor skip the backup with --no-snapshot"
+        raise
 
 
 def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error: ApiError) -> None:
     """Raise the API error if only this machine cannot reach the API. Applications may still be running then."""
     for host in hosts:
-        if host.has(API_SERVER) and not parse_api(app.reader.ask(host.name, queries.API, "0"))[0]:
+        if not host.has(API_SERVER):
+            continue
+        problem = parse_api(app.reader.ask(host.name, queries.API, "0"))[0]
+        if not problem:
             api_error.add_note(f"the API server responds locally on {host.name}; check your network and kubeconfig")
             raise api_error
 
@@ -131,45 +156,58 @@ def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
                 yield f"{node.name}: {finding.text}\n  hint: {finding.remedy}"
 
 
-def _first_certificate(found: PowerSurvey) -> tuple[float, str] | None:
+@dataclass(frozen=True, slots=True, order=True)
+class _Expiry:
+    at: float
+    certificate: str  # `FILE on HOST`
+
+
+def _first_expiry(survey: PowerSurvey) -> _Expiry | None:
     """Return when the first certificate expires, and which one that is."""
-    expiries = (
-        (end, f"{file} on {name}") for name, notes in found.notes.items() for file, end in notes.certificates.items()
-    )
+    expiries = []
+    for host, notes in survey.notes.items():
+        expiries += [_Expiry(at, f"{file} on {host}") for file, at in notes.certificates.items()]
     return min(expiries, default=None)
 
 
-def _certificate_warnings(found: PowerSurvey, now: float) -> Iterator[str]:
-    first = _first_certificate(found)
-    if first and first[0] < now + SOON_S:
-        when = f"expires on {day(first[0])}, in {ago(first[0] - now)}" if first[0] > now else "has expired"
+def _certificate_warnings(survey: PowerSurvey, now: float) -> Iterator[str]:
+    expiry = _first_expiry(survey)
+    if expiry and expiry.at < now + EXPIRY_WARNING_S:
+        when = f"expires on {day(expiry.at)}, in {ago(expiry.at - now)}" if expiry.at > now else "has expired"
         renew = suggest.orchestrator("certificates renew")
-        yield f"{first[1]} {when}, and the cluster cannot start with it expired. To renew it first: {renew}"
+        yield f"{expiry.certificate} {when}, and the cluster cannot start with it expired. To renew it first: {renew}"
 
 
 def prepare_start(
     app: Connection, via: str, without: Sequence[str], timeout_s: float | None, wait_s: float | None, warn: Say
 ) -> StartRequest:
     """Wait for the hosts, and read the record of the stop. Without one, ask the hosts what they run."""
-    found = survey(app, via, without, wait_s)
-    record = found.record
-    refuse_unfinished(app.reader, "cluster start", [host.name for host in found.hosts])
+    survey = survey_hosts(app, via, without, wait_s)
+    record = survey.record
+    refuse_unfinished(app.reader, "cluster start", [host.name for host in survey.hosts])
     for text in _data_warnings(record, without):
         warn(f"warning: {text}")
     now = app.clock.wall()
-    if wrong := sorted(name for name, each in _clocks(app, found).items() if abs(each - now) > CLOCK_S):
-        warn(f"warning: the clock on {names(wrong)} differs from this machine's by more than {CLOCK_S:g}s")
-    first = _first_certificate(found)
-    obstacle = _lack_of_quorum(record.hosts, without) if record and found.api_error else None
+    if skewed := sorted(name for name, each in _read_clocks(app, survey).items() if abs(each - now) > MAX_CLOCK_SKEW_S):
+        warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
+    expiry = _first_expiry(survey)
+    obstacle = _lack_of_quorum(record.hosts, without) if record and survey.api_error else None
     if obstacle:
         warn(f"warning: {obstacle.why}")
-    if first and first[0] < now:
+    if expiry and expiry.at < now:
         renew = suggest.orchestrator("certificates renew")
-        warn(f"warning: {first[1]} expired on {day(first[0])}. To renew it: {renew}")
-        if found.api_error and not obstacle:
+        warn(f"warning: {expiry.certificate} expired on {day(expiry.at)}. To renew it: {renew}")
+        if survey.api_error and not obstacle:
             obstacle = Blocked("certificates have expired", f"renew them: {renew}\nthen: {start_command(without)}")
-    name = runs.plan_name(START, now)
-    return StartRequest(name, found.hosts, record, tuple(without), not found.api_error, obstacle, timeout_s)
+    return StartRequest(
+        name=runs.plan_name(START, now),
+        hosts=survey.hosts,
+        record=record,
+        absent=tuple(without),
+        api_answers=not survey.api_error,
+        obstacle=obstacle,
+        timeout_s=timeout_s,
+    )
 
 
 def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterator[str]:
@@ -177,28 +215,29 @@ def _data_warnings(record: StopRecord | None, without: Sequence[str]) -> Iterato
     # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
     for application in record.applications if record else ():
         nodes = [node for node in application.data_on if node in without]
-        if nodes and not application.bound and application.stays != order.NEEDED:
+        if nodes and not application.bound and application.stay_reason != order.NEEDED:
             yield (
                 f"{application} has local data on {names(nodes)}, and Kubernetes may restart it elsewhere without"
                 " that data after 5 minutes"
             )
 
 
-def _clocks(app: Connection, found: PowerSurvey) -> dict[str, float]:
+def _read_clocks(app: Connection, survey: PowerSurvey) -> dict[str, float]:
     """Read the clocks again, because the first host may have responded long before the last."""
-    return run_all(tuple(found.notes), lambda name: read_notes(app.reader, name).clock)
+    return run_all(tuple(survey.notes), lambda name: read_notes(app.reader, name).clock)
 
 
 def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blocked | None:
     """Return why etcd cannot work if these hosts stay off; None if it can."""
     members = [host.name for host in hosts if host.has(ETCD)]
     dead = [name for name in members if name in without]
-    needed, left = quorum(len(members)), len(members) - len(dead)
-    if not members or left >= needed:
+    needed = quorum(len(members))
+    available = len(members) - len(dead)
+    if not members or available >= needed:
         return None
-    restore = suggest.orchestrator("etcd restore last", *(word for name in dead for word in ("--skip-node", name)))
+    restore = suggest.orchestrator("etcd restore last", *skip_node_flags(dead))
     return Blocked(
-        f"etcd needs {needed} of its {len(members)} members for a quorum, but has only {left}",
+        f"etcd needs {needed} of its {len(members)} members for a quorum, but has only {available}",
         f"power on {names(dead)}, then: {start_command()}\n"
         f"or restore the snapshot: {restore}\nthen: {start_command(without)}",
     )
@@ -206,16 +245,16 @@ def _lack_of_quorum(hosts: Sequence[ClusterHost], without: Sequence[str]) -> Blo
 
 def check_not_superseded(app: Connection, run: str) -> None:
     """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone."""
-    known = journal.read(runs.directory(run))
-    written = [step for step in known.plan.steps_of(WriteRecord.Params) if step.id in known.done]
-    forgetting = any(step.id in known.history for step in known.plan.steps_of(ForgetRecord.Params))
-    if known.ended or known.last == "released" or not written or forgetting:
+    run_journal = journal.read(runs.directory(run))
+    written = [step for step in run_journal.plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
+    removes_record = any(step.id in run_journal.history for step in run_journal.plan.steps_of(ForgetRecord.Params))
+    if run_journal.ended or run_journal.last == "released" or not written or removes_record:
         return
-    app.use_cluster_of_run(known)
+    app.use_cluster_of_run(run_journal)
     step = min(written, key=lambda each: each.node)
     record = read_notes(app.reader, step.node).record
     if record is None or record.plan != step.params.plan:
-        is_stop = known.plan.kind == STOP
+        is_stop = run_journal.plan.kind == STOP
         again = suggest.orchestrator("cluster stop" if is_stop else "cluster start").keeping_options()
         later = "started" if record is None else "stopped or started"
         raise Refused(

@@ -42,16 +42,26 @@ class ClusterHost(msgspec.Struct, frozen=True, omit_defaults=True):
     units: tuple[tuple[str, str], ...] = ()  # the component and unit of each one that systemd starts
 
     @classmethod
-    def of(cls, place: Node, services: HostServices) -> ClusterHost:
-        """Describe a host. A unit is left alone if it does not run, is disabled, and was not stopped by a stop."""
-        used = (s for s in services.services if s.runs or s.enabled or any(_HOLD in file for file in s.files))
-        units = tuple((service.component, service.unit) for service in used)
-        where = (network_address(place), provider_of(place), place.boot_id)
-        return cls(place.name, *where, services.node, tuple(sorted(services.static_pods)), units)
+    def of(cls, node: Node, services: HostServices) -> ClusterHost:
+        """Describe a host, with the units that are running, are enabled, or were stopped by `cluster stop`."""
+        units = []
+        for service in services.services:
+            held = any(_HOLD in file for file in service.files)
+            if service.runs or service.enabled or held:
+                units.append((service.component, service.unit))
+        return cls(
+            name=node.name,
+            address=network_address(node),
+            provider=provider_of(node),
+            boot_id=node.boot_id,
+            node=services.node,
+            static_pods=tuple(sorted(services.static_pods)),
+            units=tuple(units),
+        )
 
     @property
-    def place(self) -> Node:
-        """The node from which a connection to the host is made."""
+    def as_node(self) -> Node:
+        """The host as a Node, with just the fields that are needed to connect to it."""
         return replace(Node.at(self.name, self.address, self.provider), boot_id=self.boot_id)
 
     @property
@@ -104,10 +114,11 @@ def parse_notes(host: str, answer: str) -> HostNotes:
             f"{host}: the record of the stop cannot be read: {err}",
             remedy=f"each control plane node has a copy, and a start works without one; on {host}: rm {RECORD_FILE}",
         ) from err
-    expiries = {
-        section.words[0]: end for section in parts.get("certificate", ()) if (end := of_bundle(section.text.encode()))
-    }
-    return HostNotes(record, float(parts.text("clock")), expiries, "powers-off" in parts)
+    expiries = {}
+    for section in parts.get("certificate", ()):
+        if expires := of_bundle(section.text.encode()):
+            expiries[section.words[0]] = expires
+    return HostNotes(record, clock=float(parts.text("clock")), certificates=expiries, powers_off="powers-off" in parts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,11 +140,11 @@ def parse_activity(host: str, answer: str) -> HostActivity:
     if "end" not in parts:
         raise FactUnreadable(f"{host}: the response is incomplete", remedy=suggest.orchestrator("hosts check", host))
     return HostActivity(
-        {section.words[0]: section.text.strip() for section in parts.get("unit", ())},
-        frozenset(section.words[0] for section in parts.get("held", ())),
-        parts.text("client"),
-        frozenset(parts.text("containers").split()),
-        {section.words[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
-        tuple(parts.text("mounts").splitlines()),
-        {section.words[0]: log_message(section.text) for section in parts.get("logged", ())},
+        states={section.words[0]: section.text.strip() for section in parts.get("unit", ())},
+        held=frozenset(section.words[0] for section in parts.get("held", ())),
+        client=parts.text("client"),
+        containers=frozenset(parts.text("containers").split()),
+        pods={section.words[0]: frozenset(section.text.split()) for section in parts.get("pod", ())},
+        mounts=tuple(parts.text("mounts").splitlines()),
+        last_lines={section.words[0]: log_message(section.text) for section in parts.get("logged", ())},
     )

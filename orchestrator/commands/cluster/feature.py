@@ -29,9 +29,9 @@ FEATURE = Feature(
             *need.rules(*need.LEASE_KIND, "get", namespace="kube-node-lease"),
             *need.rules(*need.LEASE_KIND, "patch", namespace=need.NAMESPACE, name=need.LEADERS[0], optional=True),
             *(
-                r
+                rule
                 for name in need.LEADERS
-                for r in need.rules(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=name)
+                for rule in need.rules(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=name)
             ),
         )
     },

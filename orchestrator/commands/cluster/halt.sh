@@ -1,3 +1,4 @@
+# Stop units so that they stay stopped after a reboot, then stop containers in parallel.
 # $1 units; $2 seconds for a unit to stop; $3 … containers, as ID=SECONDS
 # Units come first: a kubelet would start the containers again.
 # Parameters: units wait_limit_s containers...
@@ -6,8 +7,8 @@
 . ./maintenance/components/stop.sh
 use_units "$1"
 find_runtime_client
-patience=$2; shift 2
-for unit in $given; do hold "$unit" || exit; done
-await_stop unit "$given" "$patience" || exit
-for container in "$@"; do end_container "${container%=*}" "${container#*=}" & done
+wait_limit_s=$2; shift 2
+for unit in $unit_names; do hold "$unit" || exit; done
+await_stop unit "$unit_names" "$wait_limit_s" || exit
+for container in "$@"; do stop_container "${container%=*}" "${container#*=}" & done
 wait

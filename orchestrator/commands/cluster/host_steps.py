@@ -45,7 +45,7 @@ GRACE_S = 30
 POWEROFF_S = 10
 FILE_S = 60.0
 #: The longest quote from Kubernetes or from a log, in characters.
-CAUSE = 120
+MAX_CAUSE_LENGTH = 120
 
 
 def read_notes(reader: ClusterReader, host: str) -> HostNotes:
@@ -68,7 +68,7 @@ def failing_unit(reader: ClusterReader, host: str, units: Sequence[str]) -> str:
         return ""
     problem = f"{unit} is {activity.states[unit]} (see journalctl -u {unit})"
     last_line = activity.last_lines.get(unit)
-    return f"{problem}: {shorten(last_line, CAUSE)}" if last_line else problem
+    return f"{problem}: {shorten(last_line, MAX_CAUSE_LENGTH)}" if last_line else problem
 
 
 def _run(writer: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
@@ -157,13 +157,20 @@ class Halt(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
         host = read_activity(reader, step.node, params.units, [*dict(params.pods), *params.spared])
-        known = {container for containers in host.pods.values() for container in containers}
-        ending = dict.fromkeys(host.containers - known if params.others else (), params.wait_limit_s)
-        ending |= {container: grace_s for pod, grace_s in params.pods for container in host.pods[pod]}
+        grace_periods: dict[str, int] = {}
+        if params.others:
+            other_containers = host.containers.difference(*host.pods.values())
+            grace_periods = dict.fromkeys(other_containers, params.wait_limit_s)
+        for pod, grace_s in params.pods:
+            grace_periods |= dict.fromkeys(host.pods[pod], grace_s)
         return self.Facts(
-            units=[u for u in params.units if u not in host.held or host.states[u] not in ("inactive", "failed")],
+            units=[
+                unit
+                for unit in params.units
+                if unit not in host.held or host.states[unit] not in ("inactive", "failed")
+            ],
             pods=[pod for pod, _ in params.pods if host.pods[pod]],
-            containers=ending,
+            containers=grace_periods,
             runtime=bool(host.client),
         )
 
@@ -181,7 +188,8 @@ class Halt(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # To timeout(1), 0 means no limit.
         containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts.containers.items())
-        units, wait_limit_s = " ".join(facts.units), str(step.params.wait_limit_s)
+        units = " ".join(facts.units)
+        wait_limit_s = str(step.params.wait_limit_s)
         halt = script(__file__, "halt.sh")
         _run(writer, step, run, invocation(halt, units=units, wait_limit_s=wait_limit_s, containers=containers))
 
@@ -222,21 +230,23 @@ class Flush(RunOnce):
         poweroff: bool = False
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        leaves: bool  # the host is about to power off
-        away: str  # why it is unreachable
+        powers_off: bool = msgspec.field(name="leaves")  # the host is about to power off
+        connection_error: str = msgspec.field(name="away")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the host is about to power off. After an interruption, it may already be off."""
         try:
-            return self.Facts(leaves=step.params.poweroff and read_notes(reader, step.node).powers_off, away="")
+            return self.Facts(
+                powers_off=step.params.poweroff and read_notes(reader, step.node).powers_off, connection_error=""
+            )
         except HostUnreachable as err:
-            return self.Facts(leaves=False, away=str(err))
+            return self.Facts(powers_off=False, connection_error=str(err))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if step.params.poweroff:
-            if facts.away and step.id not in history:
-                return Blocked(facts.away, str(suggest.orchestrator("hosts check", step.node)))
-            if facts.leaves or facts.away:
+            if facts.connection_error and step.id not in history:
+                return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
+            if facts.powers_off or facts.connection_error:
                 return Done("powering off")
             return Needed(f"then power off after {POWEROFF_S}s")
         return Needed("so that the power can be cut")
@@ -269,7 +279,7 @@ class Wake(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_activity(reader, step.node, step.params.units)
         return self.Facts(
-            down=[u for u, state in host.states.items() if u in host.held or state in ("inactive", "failed")]
+            down=[unit for unit, state in host.states.items() if unit in host.held or state in ("inactive", "failed")]
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -300,7 +310,9 @@ class AwaitServer(Wait):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         problem = parse_api(reader.ask(step.node, queries.API, "0"))[0]
-        return self.Facts(problem=problem and (failing_unit(reader, step.node, step.params.units) or problem))
+        if problem:
+            problem = failing_unit(reader, step.node, step.params.units) or problem
+        return self.Facts(problem=problem)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.problem:

@@ -1,3 +1,4 @@
+# Print the record of the last stop, the host's clock, whether it is about to power off, and its certificates.
 # $1 the file of the record
 # The kubelet's file also contains its key, which must not leave the host.
 . ./cluster/facts/frame.sh

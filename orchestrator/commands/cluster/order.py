@@ -20,8 +20,13 @@ from orchestrator.kube.workloads import LISTED, SYSTEM_NAMESPACE, ApplicationKey
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast, Risk, RiskKind
 from orchestrator.text import names
 
+CLIENTS = "clients"
+STATEFUL = "stateful"
+DATABASES = "databases"
+STORAGE = "storage"
+SYSTEM = "system"
 #: In the order in which they stop.
-STAGES = CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM = ("clients", "stateful", "databases", "storage", "system")
+STAGES = (CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM)
 #: On all nodes from the stop until the start has finished. A taint, so that existing cordons are not affected.
 STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 #: Replaces `STOPPED` on the nodes that a start skips. The toleration that the start gives to pods does not cover it.
@@ -39,7 +44,7 @@ class StagedApplication(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     stage: str
     ready_on: tuple[str, ...] = ()  # the node of each ready pod
-    stays: str = ""  # why its pods are not deleted; "" if they are
+    stay_reason: str = msgspec.field(default="", name="stays")  # why its pods are not deleted; "" if they are
     ordered: bool = False  # its pods stop from the highest ordinal down, and start from the lowest
     #: The forecast's explanation, if that is why its pods stay.
     risk: str = msgspec.field(default="", name="doubt")
@@ -71,16 +76,16 @@ class RunningCluster:
 def group_pods(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[ApplicationKey, list[Pod]]:
     """Return the pods of each application, except static pods. An operator's StatefulSet is its own application."""
 
-    def listed(workload: Workload) -> bool:
+    def has_no_custom_owner(workload: Workload) -> bool:
         owner = workload.controller
         return owner is None or (owner.kind, owner.api_version.rpartition("/")[0]) in LISTED
 
-    owners = Owners(w if listed(w) else replace(w, controller=None) for w in workloads)
-    found: dict[ApplicationKey, list[Pod]] = {}
+    owners = Owners(w if has_no_custom_owner(w) else replace(w, controller=None) for w in workloads)
+    groups: dict[ApplicationKey, list[Pod]] = {}
     for pod in pods:
         if not pod.mirror:
-            found.setdefault(owners.identity(pod), []).append(pod)
-    return dict(sorted(found.items()))
+            groups.setdefault(owners.identity(pod), []).append(pod)
+    return dict(sorted(groups.items()))
 
 
 # ---- the stop -------------------------------------------------------------------------------------------------------
@@ -118,40 +123,47 @@ def stage_applications(
     nodes = {node.name: node for node in cluster.nodes}
     drivers = csi_namespaces(cluster.pods)
     ordered = {ApplicationKey(w.namespace, w.kind, w.name) for w in cluster.workloads if w.ordered}
-    found = []
+    applications = []
     for key, pods in groups.items():
         stage = chosen.get(f"{key.namespace}/{key.name}") or chosen.get(key.namespace)
-        stage = stage or _stage(key, pods, cluster.webhooks, drivers)
-        stays, risk = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, risks, nodes)
-        found.append(
+        stage = stage or _default_stage(key, pods, cluster.webhooks, drivers)
+        stay_reason, risk = (NEEDED, "") if stage in (STORAGE, SYSTEM) else _why_pods_stay(pods, risks, nodes)
+        applications.append(
             StagedApplication(
                 key.namespace,
                 key.kind,
                 key.name,
                 stage,
                 ready_on=tuple(pod.node for pod in pods if _serves(pod)),
-                stays=stays,
+                stay_reason=stay_reason,
                 ordered=key in ordered,
                 risk=risk,
                 bound=all(pod.key in forecast.bound for pod in pods),
                 data_on=tuple(sorted({pod.node for pod in pods if pod.key in with_data})),
             )
         )
-    return _behind_those_that_stay(sorted(found, key=lambda application: STAGES.index(application.stage)))
+    return _keep_later_stages_in_place(sorted(applications, key=lambda application: STAGES.index(application.stage)))
 
 
-def _behind_those_that_stay(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
+def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
     """Keep a namespace's later stages in place if an earlier one stays, because deleted pods stop first."""
-    first: dict[str, StagedApplication] = {}
-    found = []
-    for each in applications:
-        earlier = first.setdefault(each.namespace, each) if each.stays else first.get(each.namespace, each)
-        waits = not each.stays and earlier.stage != each.stage
-        found.append(msgspec.structs.replace(each, stays=f"after {earlier.name}") if waits else each)
-    return tuple(found)
+    first_staying: dict[str, StagedApplication] = {}  # by namespace
+    adjusted = []
+    for application in applications:
+        earlier = first_staying.get(application.namespace)
+        if application.stay_reason:
+            first_staying.setdefault(application.namespace, application)
+            adjusted.append(application)
+        elif earlier and earlier.stage != application.stage:
+            adjusted.append(msgspec.structs.replace(application, stay_reason=f"after {earlier.name}"))
+        else:
+            adjusted.append(application)
+    return tuple(adjusted)
 
 
-def _stage(key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], drivers: Collection[str]) -> str:
+def _default_stage(
+    key: ApplicationKey, pods: Sequence[Pod], webhooks: Sequence[Service], drivers: Collection[str]
+) -> str:
     """Derive the stage of an application. `drivers` are the namespaces of CSI drivers."""
     if key.namespace in drivers and key.namespace != SYSTEM_NAMESPACE:
         return STORAGE
@@ -190,18 +202,18 @@ def _why_taint_fails(pod: Pod, node: Node | None) -> str:
     return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
 
 
-def as_first_found(
-    now: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
+def with_earlier_ready_pods(
+    current: Iterable[StagedApplication], earlier: Iterable[StagedApplication]
 ) -> tuple[StagedApplication, ...]:
     """Return the applications with the ready pods that an earlier stop found, unless they now have more."""
-    found = {application.key: application for application in earlier}
-    return tuple(_as_first_found(each, found.get(each.key, each)) for each in now)
+    earlier_by_key = {application.key: application for application in earlier}
+    return tuple(_with_earlier_ready_pods(each, earlier_by_key.get(each.key, each)) for each in current)
 
 
-def _as_first_found(now: StagedApplication, earlier: StagedApplication) -> StagedApplication:
-    if len(earlier.ready_on) <= len(now.ready_on):
-        return now
-    return msgspec.structs.replace(now, ready_on=earlier.ready_on, bound=earlier.bound)
+def _with_earlier_ready_pods(current: StagedApplication, earlier: StagedApplication) -> StagedApplication:
+    if len(earlier.ready_on) <= len(current.ready_on):
+        return current
+    return msgspec.structs.replace(current, ready_on=earlier.ready_on, bound=earlier.bound)
 
 
 def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
@@ -221,7 +233,8 @@ def _ordinal(pod: Pod) -> tuple[int, str]:
 def next_to_admit(pods: Iterable[Pod], *, ordered: bool) -> list[Pod]:
     """Return the pods that get a toleration of the taint now, so that the scheduler places them."""
     unready = sorted((pod for pod in pods if not pod.ready and not pod.finished), key=_ordinal)
-    due = [pod for pod in (unready[:1] if ordered else unready) if not pod.node and pod.deleting_since is None]
+    candidates = unready[:1] if ordered else unready
+    due = [pod for pod in candidates if not pod.node and pod.deleting_since is None]
     return [pod for pod in due if not any(toleration.covers(STOPPED) for toleration in pod.tolerations)]
 
 
@@ -256,33 +269,44 @@ def application_states(
     nodes: Collection[str],
 ) -> tuple[ApplicationState, ...]:
     """Compare applications with their state before the stop. Only pods on the started `nodes` have a current status."""
-    groups = group_pods((p for p in pods if not p.finished and (not p.node or p.node in nodes)), workloads)
+    current = [pod for pod in pods if not pod.finished and (not pod.node or pod.node in nodes)]
+    groups = group_pods(current, workloads)
     controllers = {ApplicationKey(w.namespace, w.kind, w.name): w for w in workloads if w.kind != "Job"}
-    found = []
+    states = []
     for application in applications:
-        own = groups.get(application.key, [])
-        can_move = not application.stays and not application.bound
-        expected = sum(node in nodes or can_move for node in application.ready_on)
+        application_pods = groups.get(application.key, [])
+        can_move = not application.stay_reason and not application.bound
+        expected = len([node for node in application.ready_on if can_move or node in nodes])
         # An application may have been scaled down or deleted since, and a Job or a pod may have finished. The taint
         # reduces a DaemonSet's desired number of pods to 0.
         workload = controllers.get(application.key)
-        most = workload.wanted if workload else None
-        if application.kind != "DaemonSet" or most is None:
-            expected = min(expected, len(own) if most is None else most)
-        unready = tuple(pod for pod in own if not pod.ready)
-        found.append(ApplicationState(application, sum(map(_serves, own)), expected, unready, workload))
-    return tuple(found)
+        if workload is None or workload.wanted is None:
+            expected = min(expected, len(application_pods))
+        elif application.kind != "DaemonSet":
+            expected = min(expected, workload.wanted)
+        ready = [pod for pod in application_pods if _serves(pod)]
+        unready = tuple(pod for pod in application_pods if not pod.ready)
+        states.append(ApplicationState(application, len(ready), expected, unready, workload))
+    return tuple(states)
 
 
 def desired_applications(workloads: Iterable[Workload], absent: Collection[str]) -> tuple[StagedApplication, ...]:
     """Return what a start waits for if no stop was recorded, as after a power outage: all desired replicas."""
     listed = tuple(workloads)
     uids = {workload.uid for workload in listed}
-    return tuple(
-        StagedApplication(w.namespace, w.kind, w.name, "", ("",) * (w.wanted - len(absent) * (w.kind == "DaemonSet")))
-        for w in listed
-        if w.wanted and w.kind != "Job" and (w.controller is None or w.controller.uid not in uids)
-    )
+    applications = []
+    for workload in listed:
+        is_owned = workload.controller is not None and workload.controller.uid in uids
+        if not workload.wanted or workload.kind == "Job" or is_owned:
+            continue
+        replicas = workload.wanted
+        if workload.kind == "DaemonSet":
+            replicas -= len(absent)
+        unknown_nodes = ("",) * replicas
+        applications.append(
+            StagedApplication(workload.namespace, workload.kind, workload.name, stage="", ready_on=unknown_nodes)
+        )
+    return tuple(applications)
 
 
 def _serves(pod: Pod) -> bool:

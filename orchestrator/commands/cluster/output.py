@@ -19,35 +19,44 @@ from orchestrator.output.text import columns, count, wrapped
 from orchestrator.text import elapsed, names, without_passwords
 
 #: The number of applications or hosts in a line of a plan. `-v` and dry runs list all of them.
-NAMES = 4
+MAX_NAMES = 4
 
 
-def _hosts(hosts: Sequence[ClusterHost], most: int, *, control_plane: bool) -> str:
-    return names([host.name for host in hosts if host.control_plane == control_plane], most)
+def _hosts(hosts: Sequence[ClusterHost], max_names: int, *, control_plane: bool) -> str:
+    return names([host.name for host in hosts if host.control_plane == control_plane], max_names)
 
 
 def _numbered(title: str, steps: Sequence[tuple[str, str]], notes: Sequence[str] = ()) -> str:
     """Return a plan. Each step is an action and its objects; steps without objects are omitted."""
     rows = [f"{action}: {objects}" for action, objects in steps if objects]
-    lines = [line for number, row in enumerate(rows, start=1) for line in wrapped(f"{number:>3}. {row}", 7)]
+    lines = []
+    for number, row in enumerate(rows, start=1):
+        lines += wrapped(f"{number:>3}. {row}", 7)
     return "".join(f"{line}\n" for line in (title, *lines, *notes))
 
 
 def stop_text(request: StopRequest, *, verbose: bool) -> str:
     """Return the order of a stop, and its consequences."""
-    most = sys.maxsize if verbose else NAMES
+    max_names = sys.maxsize if verbose else MAX_NAMES
     applications = request.record.applications if request.running else ()
 
-    def stage(name: str, *, stays: bool) -> str:
-        own = [each for each in applications if each.stage == name and bool(each.stays) == stays]
-        return names([str(each) if each.stays in ("", NEEDED) else f"{each} ({each.stays})" for each in own], most)
+    deleted = [each for each in applications if not each.stay_reason]
+    staying = [each for each in applications if each.stay_reason]
+
+    def label(application: StagedApplication) -> str:
+        if application.stay_reason in ("", NEEDED):
+            return str(application)
+        return f"{application} ({application.stay_reason})"
+
+    def in_stage(stage: str, candidates: Sequence[StagedApplication]) -> str:
+        return names([label(each) for each in candidates if each.stage == stage], max_names)
 
     steps = [
         ("Back up", "etcd" if request.backup else ""),
-        *((f"Delete pods ({name})", stage(name, stays=False)) for name in STAGES),
-        *((f"Stop in place ({name})", stage(name, stays=True)) for name in STAGES),
-        ("Stop workers", _hosts(request.hosts, most, control_plane=False)),
-        ("Stop the control plane, etcd last", _hosts(request.hosts, most, control_plane=True)),
+        *((f"Delete pods ({name})", in_stage(name, deleted)) for name in STAGES),
+        *((f"Stop in place ({name})", in_stage(name, staying)) for name in STAGES),
+        ("Stop workers", _hosts(request.hosts, max_names, control_plane=False)),
+        ("Stop the control plane, etcd last", _hosts(request.hosts, max_names, control_plane=True)),
         ("Power off", "all hosts" if request.poweroff else ""),
     ]
     notes = [line for note in _stop_notes(applications, verbose=verbose) for line in wrapped(note, 4)]
@@ -59,7 +68,7 @@ def _stop_notes(applications: Sequence[StagedApplication], *, verbose: bool) -> 
     if risks and verbose:
         yield "Stopped in place, because a deleted pod might not come back intact:"
         yield from risks
-    if any(each.stays == EMPTY_DIR_DATA for each in applications):
+    if any(each.stay_reason == EMPTY_DIR_DATA for each in applications):
         yield "Pods with emptyDir data stop after all deleted pods, unless you pass --delete-emptydir-data."
     if one_off := [str(each) for each in applications if each.kind in ("Job", "Pod")]:
         yield f"These do not restart if their restartPolicy is Never: {names(one_off)}"
@@ -80,18 +89,19 @@ def stopped_text(request: StopRequest, took_s: float, destinations: Sequence[str
 
 def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> str:
     """Return the order of a start."""
-    most = sys.maxsize if verbose else NAMES
+    max_names = sys.maxsize if verbose else MAX_NAMES
     applications = request.record.applications if request.record else ()
     steps = [
-        ("Start etcd and the control plane", _hosts(request.hosts, most, control_plane=True)),
-        ("Start workers", _hosts(request.hosts, most, control_plane=False)),
-        *(
-            (f"Start applications ({stage})", names([str(each) for each in applications if each.stage == stage], most))
-            for stage in (() if request.obstacle else reversed(STAGES))
-        ),
-        ("Wait for the desired replicas", "" if request.record else "all applications (no stop was recorded)"),
+        ("Start etcd and the control plane", _hosts(request.hosts, max_names, control_plane=True)),
+        ("Start workers", _hosts(request.hosts, max_names, control_plane=False)),
     ]
-    notes = [f"Skipped: {names(request.absent, most)}"] if request.absent else []
+    if not request.obstacle:
+        for stage in reversed(STAGES):
+            in_stage = [str(each) for each in applications if each.stage == stage]
+            steps.append((f"Start applications ({stage})", names(in_stage, max_names)))
+    if not request.record:
+        steps.append(("Wait for the desired replicas", "all applications (no stop was recorded)"))
+    notes = [f"Skipped: {names(request.absent, max_names)}"] if request.absent else []
     return _numbered(f"Start cluster {cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)
 
 
@@ -119,9 +129,13 @@ def document(applications: Sequence[tuple[StagedApplication, int | None]]) -> di
     """Return the extra fields of a result: each application with its ready pods."""
     shapes = (
         build(
-            PowerApplicationShape, each,
-            stage=each.stage or None, stays=each.stays or None, ready_before=len(each.ready_on), ready=ready,
+            PowerApplicationShape,
+            each,
+            stage=each.stage or None,
+            stays=each.stay_reason or None,
+            ready_before=len(each.ready_on),
+            ready=ready,
         )
         for each, ready in applications
-    )  # fmt: skip
+    )
     return {"applications": [body(shape) for shape in shapes]}

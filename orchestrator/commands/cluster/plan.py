@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 
@@ -13,7 +14,7 @@ from orchestrator.commands.cluster.api_steps import START, STOP
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import GRACE_S, Halt, Wake
 from orchestrator.commands.cluster.order import STAGES, STORAGE, SYSTEM, RunningCluster, StagedApplication, group_pods
-from orchestrator.engine.plan import Blocked, History, Plan, PlanBuilder, StepParams
+from orchestrator.engine.plan import Blocked, History, Plan, PlanBuilder, Step, StepParams
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.backups import plan as backups
 from orchestrator.maintenance.health.steps import HealthGate
@@ -21,7 +22,8 @@ from orchestrator.maintenance.health.steps import HealthGate
 #: Used instead of a node name for steps that concern all nodes.
 CLUSTER = "cluster"
 #: The defaults of `--timeout` and `--stage-timeout`.
-TIMEOUT_S, STAGE_S = 600.0, 120.0
+TIMEOUT_S = 600.0
+STAGE_S = 120.0
 #: An API server would wait a minute for its watches, which never close. By then, no pod or kubelet sends requests.
 API_SERVER_S = 2
 
@@ -59,8 +61,9 @@ def stop(request: StopRequest) -> Plan:
     """Stop applications before their databases and storage, then workers, control plane nodes, and etcd."""
     record = request.record
     build = _PowerBuilder(record.plan, request.hosts, request.timeout_s, cluster_name=request.cluster_name)
-    build.waves += request.backup.waves if request.backup else ()
-    build.on(build.control_plane_hosts, host_steps.WriteRecord.Params(record=record))
+    if request.backup:
+        build.waves += request.backup.waves
+    build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=record))
 
     staying: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
     if request.running:
@@ -68,23 +71,29 @@ def stop(request: StopRequest) -> Plan:
         staying = _delete_pods(build, record.applications, request.running)
 
     # From here on nothing starts a container again, marks a node as lost, or evicts its pods.
-    build.on(request.hosts, lambda host: _components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER), "controllers")
+    build.on_hosts(
+        request.hosts, lambda host: _halt_components(host, KUBELET, CONTROLLER_MANAGER, SCHEDULER), "controllers"
+    )
     if request.running:
         build.on_cluster(api_steps.Resign.Params())
     for stage in STAGES[: STAGES.index(STORAGE)]:
         build.halt_pods(staying[stage], stage)
-    build.on(build.nodes, host_steps.Unmount.Params())
+    build.on_hosts(build.nodes, host_steps.Unmount.Params())
     build.halt_pods(staying[STORAGE], STORAGE)
-    build.on(build.workers, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
-    build.on(build.control_plane_hosts, lambda host: _all_pods(host, staying[SYSTEM]), SYSTEM)
-    build.on(
-        build.control_plane_hosts, lambda host: _components(host, API_SERVER, wait_limit_s=API_SERVER_S), API_SERVER
+    build.on_hosts(build.workers, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), SYSTEM)
+    build.on_hosts(build.control_plane_hosts, lambda host: _halt_remaining_pods(host, staying[SYSTEM]), SYSTEM)
+    build.on_hosts(
+        build.control_plane_hosts,
+        lambda host: _halt_components(host, API_SERVER, wait_limit_s=API_SERVER_S),
+        API_SERVER,
     )
-    build.on(build.control_plane_hosts, lambda host: _components(host, ETCD), ETCD)
+    build.on_hosts(build.control_plane_hosts, lambda host: _halt_components(host, ETCD), ETCD)
 
+    # The run needs this machine, and the control plane node with its lock, until the end.
     first = [host for host in build.workers if host.name != request.here]
-    for hosts in (first, [host for host in request.hosts if host not in first]):
-        build.on(hosts, host_steps.Flush.Params(poweroff=request.poweroff))
+    last = [host for host in request.hosts if host not in first]
+    for hosts in (first, last):
+        build.on_hosts(hosts, host_steps.Flush.Params(poweroff=request.poweroff))
     return build.plan(STOP, f"stop the cluster {request.cluster_name}")
 
 
@@ -94,22 +103,22 @@ def _delete_pods(
     """Add the steps that delete pods, stage by stage. Return the pods of each stage that stay."""
     groups = group_pods((pod for pod in running.pods if not pod.finished), running.workloads)
 
-    def pods_of(some: Iterable[StagedApplication]) -> list[Pod]:
-        return [pod for each in some for pod in groups[each.key]]
+    def pods_of(selected: Iterable[StagedApplication]) -> list[Pod]:
+        return [pod for each in selected for pod in groups[each.key]]
 
-    def volumes_of(some: Iterable[StagedApplication]) -> set[str]:
-        claims = {f"{pod.namespace}/{claim}" for pod in pods_of(some) for claim in pod.claims}
+    def volumes_of(selected: Iterable[StagedApplication]) -> set[str]:
+        claims = {f"{pod.namespace}/{claim}" for pod in pods_of(selected) for claim in pod.claims}
         return {volume for claim, volume in running.volumes.items() if claim in claims}
 
-    left = list(applications)
+    remaining = list(applications)
     for stage in STAGES:
-        going = tuple(each for each in left if each.stage == stage and not each.stays)
-        left = [each for each in left if each.stage != stage or each.stays]
-        if going:
-            volumes = tuple(sorted(volumes_of(going) - volumes_of(left)))
-            params = api_steps.DeletePods.Params(applications=going, nodes=build.node_names, volumes=volumes)
-            build.on_cluster(params, stage, more_s=max(pod.grace_s for pod in pods_of(going)))
-    return {stage: pods_of(each for each in left if each.stage == stage) for stage in STAGES}
+        deleted = tuple(each for each in remaining if each.stage == stage and not each.stay_reason)
+        remaining = [each for each in remaining if each.stage != stage or each.stay_reason]
+        if deleted:
+            volumes = tuple(sorted(volumes_of(deleted) - volumes_of(remaining)))
+            params = api_steps.DeletePods.Params(applications=deleted, nodes=build.node_names, volumes=volumes)
+            build.on_cluster(params, stage, extra_s=max(pod.grace_s for pod in pods_of(deleted)))
+    return {stage: pods_of(each for each in remaining if each.stage == stage) for stage in STAGES}
 
 
 def _static_pod(host: ClusterHost, component: str) -> str:
@@ -117,20 +126,20 @@ def _static_pod(host: ClusterHost, component: str) -> str:
     return f"kube-system/{component}-{host.name}"
 
 
-def _components(host: ClusterHost, *components: str, wait_limit_s: int = GRACE_S) -> Halt.Params | None:
+def _halt_components(host: ClusterHost, *components: str, wait_limit_s: int = GRACE_S) -> Halt.Params | None:
     pods = tuple((_static_pod(host, name), wait_limit_s) for name in components if name in host.static_pods)
     units = host.units_of(*components)
     return Halt.Params(units=units, pods=pods, wait_limit_s=wait_limit_s) if units or pods else None
 
 
-def _graces(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, int], ...]:
+def _grace_periods(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, int], ...]:
     return tuple((pod.key, int(pod.grace_s)) for pod in pods if pod.node == host.name)
 
 
-def _all_pods(host: ClusterHost, known: Iterable[Pod]) -> Halt.Params | None:
+def _halt_remaining_pods(host: ClusterHost, known: Iterable[Pod]) -> Halt.Params | None:
     """Return the step that leaves only the API server and etcd on a node."""
     spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
-    params = Halt.Params(units=host.units_of(PROXY), pods=_graces(host, known), others=host.node, spared=spared)
+    params = Halt.Params(units=host.units_of(PROXY), pods=_grace_periods(host, known), others=host.node, spared=spared)
     return params if params.others or params.units else None
 
 
@@ -140,20 +149,17 @@ def start(request: StartRequest) -> Plan:
     build = _PowerBuilder(request.name, request.hosts, request.timeout_s, of_run=request.of_run)
     servers = [host for host in build.control_plane_hosts if host.has(API_SERVER)]
     if record:
-        own = msgspec.structs.replace(record, plan=request.name)
-        build.on(build.control_plane_hosts, host_steps.WriteRecord.Params(record=own))
-
-    def wake(*components: str) -> Callable[[ClusterHost], StepParams | None]:
-        return lambda host: Wake.Params(units=units) if (units := host.units_of(*components)) else None
+        new_record = msgspec.structs.replace(record, plan=request.name)
+        build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=new_record))
 
     # A kubelet starts its static pods together. The API server then waits for etcd, and the others for the API server.
-    build.on(build.control_plane_hosts, wake(ETCD), ETCD)
-    build.on(
-        build.control_plane_hosts, wake(API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "control plane"
+    build.start_units(build.control_plane_hosts, [ETCD], ETCD)
+    build.start_units(
+        build.control_plane_hosts, [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], "control plane"
     )
     if not request.obstacle:
-        build.on(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
-    build.on(build.workers, wake(CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY), "worker")
+        build.on_hosts(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
+    build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], "worker")
     if request.obstacle:
         return build.plan(START, "start the services of the cluster")
 
@@ -165,14 +171,16 @@ def start(request: StartRequest) -> Plan:
         build.on_cluster(
             HealthGate.Params(checks=("leaders",), version="", lasts_s=0.0, noted="", control_planes=control_planes)
         )
-    for stage in reversed(STAGES):
-        if own_stage := tuple(each for each in (record.applications if record else ()) if each.stage == stage):
-            admit = api_steps.Admit.Params(applications=own_stage, nodes=build.node_names, wait_limit_s=request.stage_s)
-            build.on_cluster(admit, stage, more_s=request.stage_s)
-    build.on_cluster(api_steps.UntaintNodes.Params(absent=request.absent))
     applications = record.applications if record else None
+    for stage in reversed(STAGES):
+        in_stage = tuple(each for each in applications or () if each.stage == stage)
+        if in_stage:
+            admit = api_steps.Admit.Params(applications=in_stage, nodes=build.node_names, wait_limit_s=request.stage_s)
+            build.on_cluster(admit, stage, extra_s=request.stage_s)
+    build.on_cluster(api_steps.UntaintNodes.Params(absent=request.absent))
     build.on_cluster(api_steps.AwaitApplications.Params(applications=applications, nodes=build.node_names))
-    build.on(build.control_plane_hosts if record else (), host_steps.ForgetRecord.Params())
+    if record:
+        build.on_hosts(build.control_plane_hosts, host_steps.ForgetRecord.Params())
     if request.of_run:
         return build.plan("release", f"undo {request.of_run}")
     return build.plan(START, "start the cluster")
@@ -200,34 +208,39 @@ class _PowerBuilder(PlanBuilder):
             plan=name, without_api=True, lock=min(host.name for host in self.control_plane_hosts), **common
         )
 
-    def on(
+    def on_hosts(
         self,
         hosts: Iterable[ClusterHost],
         params: StepParams | Callable[[ClusterHost], StepParams | None],
         mark: str = "",
     ) -> None:
-        """Add a wave of the hosts that have something to do."""
-        own: Mapping[str, StepParams | None] = {
-            host.name: params(host) if callable(params) else params for host in hosts
-        }
-        lanes = [
-            [self.step(name, each, self._limit(_longest_grace(each)), mark and f":{mark}")]
-            for name, each in own.items()
-            if each is not None
-        ]
+        """Add a wave with a step for each host. If `params` is a function, it returns None to leave a host out."""
+        lanes = []
+        for host in hosts:
+            host_params = params(host) if callable(params) else params
+            if host_params is not None:
+                lanes.append(self._lane(host.name, host_params, mark, _longest_grace(host_params)))
         if lanes:
             self.wave(*lanes)
 
     def halt_pods(self, pods: Sequence[Pod], stage: str) -> None:
         """Add a wave that stops the containers of these pods."""
-        self.on(self.nodes, lambda host: Halt.Params(pods=own) if (own := _graces(host, pods)) else None, stage)
+        hosts = [host for host in self.nodes if _grace_periods(host, pods)]
+        self.on_hosts(hosts, lambda host: Halt.Params(pods=_grace_periods(host, pods)), stage)
 
-    def on_cluster(self, params: StepParams, mark: str = "", *, more_s: float = 0.0) -> None:
+    def start_units(self, hosts: Iterable[ClusterHost], components: Sequence[str], mark: str) -> None:
+        """Add a wave that starts the systemd units of these components."""
+        with_units = [host for host in hosts if host.units_of(*components)]
+        self.on_hosts(with_units, lambda host: Wake.Params(units=host.units_of(*components)), mark)
+
+    def on_cluster(self, params: StepParams, mark: str = "", *, extra_s: float = 0.0) -> None:
         """Add a step that concerns all nodes."""
-        self.wave([self.step(CLUSTER, params, self._limit(more_s), mark and f":{mark}")])
+        self.wave(self._lane(CLUSTER, params, mark, extra_s))
 
-    def _limit(self, more_s: float) -> float | None:
-        return self._timeout_s and self._timeout_s + more_s
+    def _lane(self, node: str, params: StepParams, mark: str, extra_s: float) -> list[Step[Any]]:
+        """Return a lane with one step. `mark` is added to its ID, and `extra_s` to its timeout."""
+        timeout_s = self._timeout_s + extra_s if self._timeout_s else None
+        return [self.step(node, params, timeout_s, f":{mark}" if mark else "")]
 
 
 def _longest_grace(params: StepParams) -> float:

@@ -25,7 +25,7 @@ from orchestrator.transport.locate import destination_of
 #: The time between two attempts to reach hosts that are off.
 PAUSE_S = 2.0
 #: A clock may be corrected by this much while its host is off.
-CLOCK_S = 60.0
+MAX_CLOCK_SKEW_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,10 +39,11 @@ class PowerSurvey:
     record: StopRecord | None
 
 
-def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
-    """Query all hosts except `without`, and wait up to `wait_s` for those that are off. `named` is `--via`."""
-    cluster = _discover(app, named)
-    api_error, known = cluster.api_error, cluster.hosts
+def survey_hosts(app: Connection, via: str, without: Sequence[str], wait_s: float | None) -> PowerSurvey:
+    """Query all hosts except `without`, and wait up to `wait_s` for those that are off."""
+    cluster = _discover(app, via)
+    api_error = cluster.api_error
+    known = cluster.hosts
     nodes = cluster.nodes if cluster.api_answers else ()
     if cluster.named:
         known = {host.name: host for host in cluster.named}
@@ -50,14 +51,14 @@ def survey(app: Connection, named: str, without: Sequence[str], wait_s: float | 
         api_error.remedy += "\nif the cluster is stopped, pass one of its control plane nodes with --via [USER@]HOST"
         raise api_error
     else:
-        _check_without(without, [*known])
+        _check_skipped_hosts(without, [*known])
     notes = _wait_for_hosts(app, known, without, wait_s, by_record=bool(api_error))
     record = _newest_record(app, notes)
     if api_error and record:
         hosts = tuple(host for host in record.hosts if host.name not in without)
-    elif api_error and named:
+    elif api_error and via:
         raise Refused(
-            f"{named} has no record of a stop, and the API is unreachable: {api_error}",
+            f"{via} has no record of a stop, and the API is unreachable: {api_error}",
             remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
         )
     else:
@@ -76,31 +77,33 @@ def _wait_for_hosts(
     app: Connection, known: Mapping[str, Node], without: Sequence[str], wait_s: float | None, *, by_record: bool
 ) -> dict[str, HostNotes]:
     """Return the notes of all hosts. With `by_record`, the hosts are those of the first record that is found."""
-    end = app.clock.now() + (math.inf if wait_s is None else wait_s)
+    deadline = app.clock.now() + (math.inf if wait_s is None else wait_s)
     notes: dict[str, HostNotes] = {}
     while True:
-        silent = _ask(app, [host for name, host in known.items() if name not in without], notes)
+        unreachable = _collect_notes(app, [host for name, host in known.items() if name not in without], notes)
         record = _newest_record(app, notes)
         if record and by_record:
-            recorded = {host.name: host.place for host in record.hosts}
-            _check_without(without, [*known, *(name for name in recorded if name not in known)])
-            known, notes, by_record = recorded, {name: notes[name] for name in recorded if name in notes}, False
+            recorded = {host.name: host.as_node for host in record.hosts}
+            _check_skipped_hosts(without, [*known, *(name for name in recorded if name not in known)])
+            known = recorded
+            notes = {name: notes[name] for name in recorded if name in notes}
+            by_record = False
             continue
-        problems = silent | _unfit(notes, record)
+        problems = unreachable | _not_ready_to_start(notes, record)
         if not problems:
             return notes
-        if app.clock.now() >= end:
-            raise _not_there(problems, everyone=notes.keys() <= problems.keys())
-        app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, silent)}))
+        if app.clock.now() >= deadline:
+            raise _unavailable_error(problems, all_hosts=notes.keys() <= problems.keys())
+        app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, unreachable)}))
         app.clock.sleep(PAUSE_S)
         notes = {name: each for name, each in notes.items() if name not in problems}
 
 
-def _discover(app: Connection, named: str) -> Topology:
+def _discover(app: Connection, via: str) -> Topology:
     """Find the hosts, without waiting for the API of a stopped cluster."""
-    check_named([named] if named else [])
+    check_named([via] if via else [])
     _ = app.reader  # without a kubeconfig, nothing says which cluster is meant
-    cluster = discover(app, [named] if named else [], retry=False)
+    cluster = discover(app, [via] if via else [], retry=False)
     if isinstance(cluster.api_error, ApiForbidden):
         raise cluster.api_error
     if cluster.api_error:
@@ -110,7 +113,7 @@ def _discover(app: Connection, named: str) -> Topology:
     return cluster
 
 
-def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
+def _collect_notes(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) -> dict[str, str]:
     """Add the notes of the hosts that have not responded yet. Return the errors of those that are unreachable."""
 
     def ask(name: str) -> HostNotes:
@@ -120,22 +123,22 @@ def _ask(app: Connection, hosts: Sequence[Node], notes: dict[str, HostNotes]) ->
 
     new = [host for host in hosts if host.name not in notes]
     app.machines.add_nodes(new)
-    silent = {}
+    unreachable = {}
     for outcome in attempt_all([host.name for host in new], ask):
         if outcome.value:
             notes[outcome.item] = outcome.value
         elif isinstance(outcome.error, HostUnreachable):
-            silent[outcome.item] = str(outcome.error)
+            unreachable[outcome.item] = str(outcome.error)
         elif outcome.error:
             raise outcome.error
-    return silent
+    return unreachable
 
 
 def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecord | None:
     records = {name: each.record for name, each in notes.items() if each.record}
-    ours = app.session.ca_sha256
+    context_ca = app.session.ca_sha256
     for name, record in records.items():
-        if ours and record.ca_sha256 not in ("", ours):
+        if context_ca and record.ca_sha256 not in ("", context_ca):
             raise Refused(
                 f"{name} belongs to a different cluster: its CA is not the CA of this context",
                 remedy="check --via, --kubeconfig and --context",
@@ -143,31 +146,32 @@ def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecor
     return max(records.values(), key=lambda record: record.at, default=None)
 
 
-def _check_without(without: Sequence[str], known: Sequence[str]) -> None:
+def _check_skipped_hosts(without: Sequence[str], known: Sequence[str]) -> None:
     """Refuse unknown hosts. A host that is not a node may be known only by its address or DNS name."""
-    if unknown := [name for name in without if name not in known and not {".", ":"} & {*name}]:
+    if unknown := [name for name in without if name not in known and "." not in name and ":" not in name]:
         raise BadUsage(
             f"invalid --skip-node: host {names(unknown)} not found", remedy=f"the hosts are {names(known, 20)}"
         )
 
 
-def _unfit(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
+def _not_ready_to_start(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
     """Return the reachable hosts on which nothing may start yet, with the reason."""
-    found = {name: f"{name} is about to power off" for name, each in notes.items() if each.powers_off}
+    problems = {name: f"{name} is about to power off" for name, each in notes.items() if each.powers_off}
     for name, each in notes.items():
-        if record and each.clock < record.at - CLOCK_S:  # certificates would not be valid yet
-            found[name] = f"the clock on {name} shows {utc(each.clock)}, which is before the stop; correct it"
-    return found
+        if record and each.clock < record.at - MAX_CLOCK_SKEW_S:  # certificates would not be valid yet
+            problems[name] = f"the clock on {name} shows {utc(each.clock)}, which is before the stop; correct it"
+    return problems
 
 
-def _waiting_text(problems: Mapping[str, str], silent: Mapping[str, str]) -> str:
-    off = [f"power on {names(sorted(silent))}"] if silent else []
-    return "; ".join([*off, *(text for name, text in problems.items() if name not in silent)][:3])
+def _waiting_text(problems: Mapping[str, str], unreachable: Mapping[str, str]) -> str:
+    reasons = [f"power on {names(sorted(unreachable))}"] if unreachable else []
+    reasons += [text for name, text in problems.items() if name not in unreachable]
+    return "; ".join(reasons[:3])
 
 
-def _not_there(problems: Mapping[str, str], *, everyone: bool) -> HostUnreachable:
+def _unavailable_error(problems: Mapping[str, str], *, all_hosts: bool) -> HostUnreachable:
     message = "\n".join(problems[name] for name in sorted(problems))
-    if everyone:
+    if all_hosts:
         return HostUnreachable(message, remedy=f"power on the hosts, then: {start_command()}")
     flags = [f"--skip-node {name}" for name in sorted(problems)]
     return HostUnreachable(message, remedy="fix that, or continue without these hosts", with_flags=flags)

@@ -100,11 +100,11 @@ def test_a_stage_for_an_application_that_is_not_there_is_refused():
     ],
 )
 def test_pods_are_deleted_only_if_that_loses_nothing(facts, stays):
-    assert staged(workload(), **facts).stays == stays
+    assert staged(workload(), **facts).stay_reason == stays
 
 
 def test_daemon_set_stays_in_any_stage():
-    assert staged(workload("DaemonSet"), claims=("data",)).stays == "run by a DaemonSet"
+    assert staged(workload("DaemonSet"), claims=("data",)).stay_reason == "run by a DaemonSet"
 
 
 def test_a_database_is_not_deleted_under_a_client_of_its_namespace_that_stays():
@@ -114,7 +114,7 @@ def test_a_database_is_not_deleted_under_a_client_of_its_namespace_that_stays():
 
     found = order.stage_applications(running([NODE], pods, [web, job, db, other]), {}, delete_emptydir_data=False)
 
-    assert [(each.name, each.stays) for each in found] == [
+    assert [(each.name, each.stay_reason) for each in found] == [
         ("import", "run by a Job"),
         ("web", ""),
         ("mail", ""),
@@ -131,8 +131,10 @@ def application(kind="ReplicaSet", ready_on=("node-1", "node-2"), **more):
 
 
 def test_a_second_stop_keeps_what_the_first_one_found():
-    assert order.as_first_found([application(ready_on=())], [application(bound=True)]) == (application(bound=True),)
-    assert order.as_first_found([application()], []) == (application(),)
+    assert order.with_earlier_ready_pods([application(ready_on=())], [application(bound=True)]) == (
+        application(bound=True),
+    )
+    assert order.with_earlier_ready_pods([application()], []) == (application(),)
 
 
 def test_ordinals_end_from_the_highest_and_start_from_the_lowest():
@@ -153,12 +155,12 @@ def test_ordinals_end_from_the_highest_and_start_from_the_lowest():
     [
         (application(), workload(wanted=2), {"node-1"}, "1/2"),
         (application(), workload(wanted=1), {"node-1"}, "1/1"),
-        (application(stays="emptyDir data"), workload(wanted=2), {"node-1"}, "1/1"),
+        (application(stay_reason="emptyDir data"), workload(wanted=2), {"node-1"}, "1/1"),
         (application(bound=True), workload(wanted=2), {"node-1"}, "1/1"),
         (application(), workload(wanted=2), {"node-2"}, "0/2"),
         (application(), workload(name="another"), {"node-1"}, "0/0"),
-        (application("DaemonSet", stays="needed"), workload("DaemonSet", wanted=0), {"node-1", "node-2"}, "1/2"),
-        (application("Job", stays="run by a Job"), workload("Job", wanted=2), {"node-1", "node-2"}, "1/1"),
+        (application("DaemonSet", stay_reason="needed"), workload("DaemonSet", wanted=0), {"node-1", "node-2"}, "1/2"),
+        (application("Job", stay_reason="run by a Job"), workload("Job", wanted=2), {"node-1", "node-2"}, "1/1"),
     ],
 )
 def test_an_application_is_waited_for_as_far_as_it_can_come_back(before, now, nodes, told):
