@@ -10,15 +10,15 @@ from orchestrator.kube import versions
 from orchestrator.kube.server_info import Credentials, ServerAnswer
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
-PYTHON_FROM = (3, 11)
+MIN_PYTHON = (3, 11)
 #: The supported minor versions of Kubernetes 1.
 SUPPORTED = range(31, 39)
 #: A slower response makes every command slow.
 SLOW_S = 1.0
 #: The largest harmless difference between clocks. Leases and certificates depend on the time.
-CLOCK_S = 5.0
+MAX_CLOCK_SKEW_S = 5.0
 #: Certificates that expire sooner should be renewed now.
-SOON_S = 30 * 86400.0
+EXPIRY_WARNING_S = 30 * 86400.0
 #: Commands whose permissions keep an older name in JSON and in role names -> that name.
 PERMISSION_ALIASES = {"undo": "release"}
 PERMISSIONS_PREFIX = "permissions: "
@@ -47,9 +47,9 @@ def worst(findings: Iterable[Finding]) -> Severity:
 def python(version: Sequence[int]) -> Finding:
     """Check the version of Python."""
     text = ".".join(str(n) for n in version[:3])
-    if tuple(version[:2]) >= PYTHON_FROM:
+    if tuple(version[:2]) >= MIN_PYTHON:
         return passed("python", text)
-    wanted = ".".join(str(n) for n in PYTHON_FROM)
+    wanted = ".".join(str(n) for n in MIN_PYTHON)
     return failed("python", text, f"install Python {wanted} or later")
 
 
@@ -74,7 +74,7 @@ def clock(ahead_s: float | None) -> Finding:
     """Compare this machine's clock with the server's."""
     if ahead_s is None:
         return warning("clock", "unknown: the API server's response has no Date header")
-    if abs(ahead_s) <= CLOCK_S:
+    if abs(ahead_s) <= MAX_CLOCK_SKEW_S:
         return passed("clock", f"within {math.ceil(abs(ahead_s))}s of the API server")
     side = "behind" if ahead_s > 0 else "ahead of"
     text = f"{abs(ahead_s):.0f}s {side} the API server, which affects locks and certificate checks"
@@ -98,27 +98,27 @@ def expiry(check: str, subject: str, at: float | None, now: float, remedy: str) 
     if at is None:
         return warning(check, f"{subject}: expiry date unknown")
     if at <= now:
-        return failed(check, f"{subject} expired {_days(now - at)} ago", remedy)
-    evidence = f"{subject} expires in {_days(at - now)}"
-    if at - now < SOON_S:
+        return failed(check, f"{subject} expired {_format_duration(now - at)} ago", remedy)
+    evidence = f"{subject} expires in {_format_duration(at - now)}"
+    if at - now < EXPIRY_WARNING_S:
         return warning(check, evidence, remedy)
     return passed(check, evidence)
 
 
-def credentials(found: Credentials, now: float, *, encrypted: bool = True, remedy: str = "") -> Finding:
+def credentials(login: Credentials, now: float, *, encrypted: bool = True, remedy: str = "") -> Finding:
     """Check the user's credentials. They are not sent over plain HTTP. `remedy` replaces the default hint."""
     if not encrypted:
         return warning("credentials", "none are sent, because the server URL is plain http")
     renew = suggest.orchestrator("certificates renew")
     remedy = remedy or f"get a new kubeconfig, or log in again; for a copy of kubeadm's admin.conf: {renew}"
-    if found.kind == "none":
+    if login.kind == "none":
         return warning("credentials", "none: every request is anonymous", remedy)
-    if found.renews:
-        return passed("credentials", f"{found.kind}, renewed automatically")
-    if found.kind == "token" and found.expires is not None and now < found.expires < now + SOON_S:
+    if login.renews:
+        return passed("credentials", f"{login.kind}, renewed automatically")
+    if login.kind == "token" and login.expires is not None and now < login.expires < now + EXPIRY_WARNING_S:
         # Tokens are short-lived on purpose: only an expired one is a problem.
-        return passed("credentials", f"token expires in {_days(found.expires - now)}")
-    return expiry("credentials", found.kind, found.expires, now, remedy)
+        return passed("credentials", f"token expires in {_format_duration(login.expires - now)}")
+    return expiry("credentials", login.kind, login.expires, now, remedy)
 
 
 def permissions(commands: Mapping[str, Mapping[str, str]]) -> tuple[Finding, ...]:
@@ -145,7 +145,7 @@ def _permission(command: str, missing: Mapping[str, str]) -> Finding:
     return report(check, f"missing: {rules}", f"to print the RBAC roles that grant them: {roles}")
 
 
-def _days(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for unit, size in (("days", 86400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * size:
             return f"{seconds // size:.0f} {unit}"  # rounded down, as in `status`

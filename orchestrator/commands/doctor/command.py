@@ -37,7 +37,8 @@ def chosen(commands: Sequence[str] | None) -> tuple[str, ...]:
 
 
 def _permission_set(command: str) -> str:
-    name, known = checks.PERMISSION_ALIASES.get(command, command), features.permissions()
+    name = checks.PERMISSION_ALIASES.get(command, command)
+    known = features.permissions()
     if name not in known:
         raise BadUsage(
             f'invalid --for "{command}": not a command that needs permissions',
@@ -57,9 +58,10 @@ def roles(commands: Sequence[str] | None) -> list[dict[str, Any]]:
         name = _permission_set(typed)
         known = dict.fromkeys(rule.flag for rule in features.permissions()[name] if rule.flag)
         if others := [flag for flag in flags if flag not in known]:
-            these = f"; only these do: {', '.join(known)}" if known else ""
+            alternatives = f"; only these do: {', '.join(known)}" if known else ""
             raise BadUsage(
-                f'invalid --for "{command}": {others[0]} needs no extra permission', remedy=f"leave it out{these}"
+                f'invalid --for "{command}": {others[0]} needs no extra permission',
+                remedy=f"leave it out{alternatives}",
             )
         manifests += permissions.manifests(" ".join([name, *flags]))
     return manifests
@@ -72,27 +74,27 @@ def examine(app: Connection, commands: Sequence[str]) -> tuple[Finding, ...]:
 
 def _findings(app: Connection, commands: Sequence[str]) -> Iterator[Finding]:
     yield checks.python(sys.version_info[:3])
-    yield from _state()
+    yield from _check_state()
     try:
         choice = kubeconfig.choose(app.settings.kubeconfig, app.settings.context)
     except OrchestratorError as err:
         yield _failure("kubeconfig", err)
         return
-    yield from _kubeconfig(choice)
+    yield from _check_kubeconfig(choice)
     try:
         info = app.server_info()
-        answer = info.server()
+        info.server()
     except OrchestratorError as err:
         yield _failure("connection", err)
-        yield from _expiry(app, "")
+        yield from _check_expiry(app, "")
         return
-    answer = info.server()  # the first request also opened the connection
+    answer = info.server()  # time a second request, because the first one also opened the connection
     yield checks.connection(app.session.server, answer)
     yield checks.clock(answer.ahead_s)
     yield checks.server_version(answer.version)
-    yield from _expiry(app, answer.version)
-    yield from _permissions(info, commands)
-    yield _lock(app)
+    yield from _check_expiry(app, answer.version)
+    yield from _check_permissions(info, commands)
+    yield _check_lock(app)
 
 
 def _failure(check: str, err: OrchestratorError) -> Finding:
@@ -100,46 +102,50 @@ def _failure(check: str, err: OrchestratorError) -> Finding:
     return checks.failed(check, "; ".join([str(err), *notes]), err.remedy)
 
 
-def _state() -> Iterator[Finding]:
+def _check_state() -> Iterator[Finding]:
     """Check the state directory, and look for unfinished runs."""
     root = runs.root()
-    place = next(p for p in (root, *root.parents) if p.exists())
-    if not place.is_dir():
-        remedy = f"move {place} away, or set XDG_STATE_HOME to a directory"
-        yield checks.failed("state directory", f"{place} is not a directory", remedy)
+    existing = next(path for path in (root, *root.parents) if path.exists())
+    if not existing.is_dir():
+        remedy = f"move {existing} away, or set XDG_STATE_HOME to a directory"
+        yield checks.failed("state directory", f"{existing} is not a directory", remedy)
         return
-    if not os.access(place, os.W_OK | os.X_OK):
-        yield checks.failed("state directory", f"{place} is not writable", f"chown or chmod {place}")
+    if not os.access(existing, os.W_OK | os.X_OK):
+        yield checks.failed("state directory", f"{existing} is not writable", f"chown or chmod {existing}")
         return
-    if place != root:
+    if existing != root:
         yield checks.passed("state directory", f"{root} will be created by the first run")
         return
     yield checks.mode("state directory", str(root), stat.S_IMODE(root.stat().st_mode), directory=True)
-    unfinished = [r for r in runs.listing() if r.state in UNFINISHED]
-    if unfinished:
-        named = names([f"{r.id} ({r.state})" for r in unfinished])
-        run = unfinished[0].id
-        remedy = f"to continue: {suggest.orchestrator('resume', run)}\nto undo: {suggest.orchestrator('undo', run)}"
-        if unfinished[0].state == "damaged":
-            remedy = f"inspect {runs.directory(run)}, and delete it if you no longer need it"
-        yield checks.warning("unfinished runs", named, remedy)
+    yield _check_unfinished_runs()
+
+
+def _check_unfinished_runs() -> Finding:
+    unfinished = [run for run in runs.listing() if run.state in UNFINISHED]
+    if not unfinished:
+        return checks.passed("unfinished runs", "none")
+    first = unfinished[0]
+    if first.state == "damaged":
+        remedy = f"inspect {runs.directory(first.id)}, and delete it if you no longer need it"
     else:
-        yield checks.passed("unfinished runs", "none")
+        resume = suggest.orchestrator("resume", first.id)
+        remedy = f"to continue: {resume}\nto undo: {suggest.orchestrator('undo', first.id)}"
+    return checks.warning("unfinished runs", names([f"{run.id} ({run.state})" for run in unfinished]), remedy)
 
 
-def _kubeconfig(choice: Choice) -> Iterator[Finding]:
+def _check_kubeconfig(choice: Choice) -> Iterator[Finding]:
     for path in choice.files:
         if os.access(path, os.R_OK):
             yield checks.mode("kubeconfig", str(path), stat.S_IMODE(path.stat().st_mode), directory=False)
         else:
             yield checks.failed("kubeconfig", f"{path} cannot be read", f"chown or chmod {path}")
-    named = f"{choice.context}: cluster {choice.cluster}, user {choice.user}" if choice.context else "in-cluster"
+    description = f"{choice.context}: cluster {choice.cluster}, user {choice.user}" if choice.context else "in-cluster"
     if choice.login and choice.login.as_user:
-        named += f", impersonating {choice.login.as_user}"
-    yield checks.passed("context", named)
+        description += f", impersonating {choice.login.as_user}"
+    yield checks.passed("context", description)
 
 
-def _expiry(app: Connection, version: str) -> Iterator[Finding]:
+def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
     """Check when credentials and certificates expire. This may explain why the server is unreachable.
 
     `version` is the server's version, or "" if it is unknown.
@@ -151,17 +157,19 @@ def _expiry(app: Connection, version: str) -> Iterator[Finding]:
     except OrchestratorError:
         return  # already reported: without credentials there is no connection
     server_expires = info.serving_certificate_expiry()
-    found = rancher.of_version(version)
-    remedy = found.renewal if found else f"with kubeadm: {suggest.orchestrator('certificates renew')}"
+    distribution = rancher.of_version(version)
+    remedy = distribution.renewal if distribution else f"with kubeadm: {suggest.orchestrator('certificates renew')}"
     if not version:
         remedy += f"\n{RENEWAL_BY_RESTART}"
-    together = remedy if found or (server_expires is not None and server_expires <= now) else ""
+    # In these cases, renewing the server's certificate is also the way to get new credentials.
+    server_expired = server_expires is not None and server_expires <= now
+    credentials_remedy = remedy if distribution or server_expired else ""
     encrypted = app.session.server.startswith("https://")
-    yield checks.credentials(credentials, now, encrypted=encrypted, remedy=together)
+    yield checks.credentials(credentials, now, encrypted=encrypted, remedy=credentials_remedy)
     yield checks.expiry("server certificate", "certificate", server_expires, now, remedy)
 
 
-def _permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
+def _check_permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]:
     try:
         # One command may always need what another needs only with a flag.
         plain = dict.fromkeys(replace(rule, flag="") for rule in permissions.of(commands))
@@ -170,14 +178,21 @@ def _permissions(info: ServerInfo, commands: Sequence[str]) -> Iterator[Finding]
     except OrchestratorError as err:
         yield _failure("permissions", err)
         return
-    lacking = {
-        c: {str(r): r.flag or ("optional" if r.optional else "") for r in features.permissions()[c] if r in denied}
-        for c in commands
-    }
+    lacking = {}
+    for command in commands:
+        rules = features.permissions()[command]
+        lacking[command] = {str(rule): _when_needed(rule) for rule in rules if rule in denied}
     yield from checks.permissions(lacking)
 
 
-def _lock(app: Connection) -> Finding:
+def _when_needed(rule: features.Rule) -> str:
+    """Return the flag that needs a permission, or `optional`; "" if the command always needs it."""
+    if rule.flag:
+        return rule.flag
+    return "optional" if rule.optional else ""
+
+
+def _check_lock(app: Connection) -> Finding:
     try:
         record = KubeLeases(app.session).read()
     except OrchestratorError as err:

@@ -3,9 +3,6 @@
 from orchestrator.features import Command, Feature
 from orchestrator.kube import permissions as need
 
-_PODS = (*need.rules("", "pods", "list"), *need.rules("policy", "poddisruptionbudgets", "list"), *need.CONTROLLERS)
-
-
 FEATURE = Feature(
     commands=(Command("doctor", "Check your setup and permissions", "commands.doctor.cli:doctor"),),
     permissions={"doctor": tuple(rule for rule in need.LEASE if rule.verb == "get")},

@@ -12,7 +12,7 @@ from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.output.bodies import build
 from orchestrator.output.text import count, wrapped
 
-_LEVEL = 9
+_LEVEL_WIDTH = 9
 #: What `doctor` calls each severity, on the screen and in JSON.
 LEVELS = {Severity.NOTE: "ok", Severity.WARNING: "warning", Severity.ERROR: "failed"}
 
@@ -23,9 +23,11 @@ def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
     width = max((len(_check_name(row)) for row in rows), default=0)
     lines = []
     for row in rows:
-        lines += wrapped(f"{LEVELS[row.severity]:<{_LEVEL}}{_check_name(row):<{width}}  {row.text}", _LEVEL + width + 2)
+        lines += wrapped(
+            f"{LEVELS[row.severity]:<{_LEVEL_WIDTH}}{_check_name(row):<{width}}  {row.text}", _LEVEL_WIDTH + width + 2
+        )
         for hint in row.remedy.splitlines():
-            lines += wrapped(f"{' ' * _LEVEL}hint: {hint}", _LEVEL + 2)
+            lines += wrapped(f"{' ' * _LEVEL_WIDTH}hint: {hint}", _LEVEL_WIDTH + 2)
     levels = Counter(finding.severity for finding in findings)
     totals = {
         Severity.NOTE: f"{levels[Severity.NOTE]} passed",

@@ -60,14 +60,14 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
 
     selection.check(required=False)
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    without_cluster: list[str] = []
-    locations = ssh_hosts.places(app, _selected(app, selection), say=without_cluster.append)
-    for why in without_cluster:
+    api_problems: list[str] = []
+    locations = ssh_hosts.locate_hosts(app, _selected(app, selection), say=api_problems.append)
+    for why in api_problems:
         say(why)
     with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
         checks = ssh_hosts.check(pool, locations, at_once=parallel)
-        usable = [location for location, found in zip(locations, checks, strict=True) if not found.error]
-        findings = () if without_cluster else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
+        usable = [location for location, result in zip(locations, checks, strict=True) if not result.error]
+        findings = () if api_problems else ssh_hosts.readiness(pool, usable, app.read_only.nodes())
     table = report.checked(checks, wide=common.wide)
     if findings:
         table += f"\n\n{findings_text(findings, (), can_accept=False)}"
@@ -104,17 +104,18 @@ def trust(
     selection.check()
     replacing = bool(accepted_names(accept, [HOST_KEY_CHANGED])) or replace
     app = application(common, retry_timeout_s=RETRY_TIMEOUT_S)
-    locations = ssh_hosts.places(app, _selected(app, selection), say=say, for_keys=True)
+    locations = ssh_hosts.locate_hosts(app, _selected(app, selection), say=say, for_keys=True)
     with ssh_hosts.pool(app, _secrets(), RETRY_TIMEOUT_S) as pool:
-        shown, unreachable = ssh_hosts.keys(pool, locations, replacing=replacing)
-        statuses = [status for _, _, of_host in shown for status in of_host]
+        offered, unreachable = ssh_hosts.read_keys(pool, locations, replacing=replacing)
+        statuses = [status for host in offered for status in host.statuses]
         new = [status for status in statuses if status.state != "known"]
         new_keys = f"{count(len(new), 'key')} of {count(len({status.host for status in new}), 'host')}"
         say(report.keys(statuses))
-        if new and not yes:
-            _confirm(new_keys)
-        for location, keys, _ in shown if new else ():
-            ssh_hosts.trust(pool, location, keys, replacing=replacing)
+        if new:
+            if not yes:
+                _confirm(new_keys)
+            for host in offered:
+                ssh_hosts.trust(pool, host, replacing=replacing)
     text = "All of these keys are already trusted."
     if new:
         files = ", ".join(dict.fromkeys(status.file for status in new))

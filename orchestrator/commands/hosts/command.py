@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.host import HostCheck, HostKeyStatus, check_result
@@ -31,10 +31,10 @@ from orchestrator.transport.secrets import Secrets
 
 #: The timeout of one command on a host.
 CHECK_TIMEOUT_S = 20.0
-_WHO_AND_WHAT = "id -un; if [ -d /run/systemd/system ]; then echo yes; else echo no; fi"
+_PRINT_USER_AND_SYSTEMD = "id -un; if [ -d /run/systemd/system ]; then echo yes; else echo no; fi"
 
 
-def places(
+def locate_hosts(
     app: Connection, names: Sequence[str], *, say: Callable[[str], None], for_keys: bool = False
 ) -> tuple[Location, ...]:
     """Locate hosts: by default all nodes, else nodes by name, or other hosts in `~/.ssh/config`.
@@ -50,8 +50,15 @@ def places(
             raise
         say(f"cannot get node addresses from the cluster; using the given names and ~/.ssh/config: {err}")
         nodes = {}
-    at = (locate_by_ssh if app.settings.ssh else locate) if for_keys else app.location_of
-    return tuple(at(nodes[n]) if n in nodes else parse_destination(n) or SshLocation(n, "") for n in wanted or nodes)
+
+    def locate_host(name: str) -> Location:
+        if name not in nodes:
+            return parse_destination(name) or SshLocation(name, "")
+        if not for_keys:
+            return app.location_of(nodes[name])
+        return locate_by_ssh(nodes[name]) if app.settings.ssh else locate(nodes[name])
+
+    return tuple(locate_host(name) for name in wanted or nodes)
 
 
 def pool(app: Connection, secrets: Secrets, retry_timeout_s: float) -> HostPool:
@@ -62,49 +69,52 @@ def pool(app: Connection, secrets: Secrets, retry_timeout_s: float) -> HostPool:
 # ---- check ----------------------------------------------------------------------------------------------------
 
 
-def check(hosts: HostPool, where: Sequence[Location], *, at_once: int) -> tuple[HostCheck, ...]:
-    """Check each host, and return the results in the order of `where`."""
-    outcomes = attempt_all(where, lambda one: _reached(hosts, one), at_once=at_once)
+def check(hosts: HostPool, locations: Sequence[Location], *, at_once: int) -> tuple[HostCheck, ...]:
+    """Check each host, and return the results in the order of `locations`."""
+    outcomes = attempt_all(locations, lambda location: _check_host(hosts, location), at_once=at_once)
     error = outcomes[0].error if outcomes else None
-    if isinstance(error, BadUsage) and {str(o.error) for o in outcomes} == {str(error)}:
+    if isinstance(error, BadUsage) and {str(outcome.error) for outcome in outcomes} == {str(error)}:
         raise error  # the SSH settings cannot be read at all
-    return tuple(
-        o.value
-        or HostCheck(_name(o.item), _via(hosts, o.item), error=str(o.error), remedy=o.error.remedy if o.error else "")
-        for o in outcomes
-    )
+    results = []
+    for outcome in outcomes:
+        if outcome.value:
+            results.append(outcome.value)
+        elif outcome.error:
+            via = _via(hosts, outcome.item)
+            results.append(HostCheck(_name(outcome.item), via, error=str(outcome.error), remedy=outcome.error.remedy))
+    return tuple(results)
 
 
-def _via(hosts: HostPool, where: Location) -> str:
+def _via(hosts: HostPool, location: Location) -> str:
     """Return how a host is reached. If its SSH settings cannot be read, return the node's address."""
     try:
-        return hosts.host(where).transport.place
+        return hosts.host(location).transport.place
     except BadUsage:
-        return str(where)
+        return str(location)
 
 
-def _reached(hosts: HostPool, where: Location) -> HostCheck:
-    host = hosts.host(where)
+def _check_host(hosts: HostPool, location: Location) -> HostCheck:
+    host = hosts.host(location)
     answer = check_result(
-        host, host.run(invocation(_WHO_AND_WHAT), timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True)
+        host, host.run(invocation(_PRINT_USER_AND_SYSTEMD), timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True)
     )
     user, systemd = answer.text.split()[-2:]  # a login shell may have printed something before
     latency_s = host.run(["true"], timeout_s=CHECK_TIMEOUT_S, sudo=False, repeatable=True).took_s
-    result = HostCheck(_name(where), host.transport.place, user, "", systemd == "yes", latency_s)
+    result = HostCheck(_name(location), host.transport.place, user=user, systemd=systemd == "yes", latency_s=latency_s)
     try:
-        how = host.sudo()
+        sudo = host.sudo()
     except HostError as err:
         return replace(result, error=str(err), remedy=err.remedy)
-    return replace(result, root="is root" if how is Sudo.NONE else f"sudo {how.value}")
+    return replace(result, root="is root" if sudo is Sudo.NONE else f"sudo {sudo.value}")
 
 
-def readiness(hosts: HostPool, where: Sequence[Location], nodes: Sequence[Node]) -> tuple[Finding, ...]:
+def readiness(hosts: HostPool, locations: Sequence[Location], nodes: Sequence[Node]) -> tuple[Finding, ...]:
     """Find what a reboot would break on these nodes. Unreachable hosts are skipped."""
     known = {node.name: node for node in nodes}
-    ask = invocation(READINESS.script)
+    argv = invocation(READINESS.script)
     outcomes = attempt_all(
-        [one for one in where if _name(one) in known],
-        lambda one: hosts.host(one).run(ask, timeout_s=READINESS.timeout_s, repeatable=True).text,
+        [location for location in locations if _name(location) in known],
+        lambda location: hosts.host(location).run(argv, timeout_s=READINESS.timeout_s, repeatable=True).text,
     )
     return tuple(
         finding
@@ -113,63 +123,73 @@ def readiness(hosts: HostPool, where: Sequence[Location], nodes: Sequence[Node])
     )
 
 
-def _name(where: Location) -> str:
-    match where:
+def _name(location: Location) -> str:
+    match location:
         case SshLocation():
-            return format_destination(where.alias, where.port)
+            return format_destination(location.alias, location.port)
         case LocalLocation():
-            return where.node
-    return where.container
+            return location.node
+    return location.container
 
 
 # ---- trust ----------------------------------------------------------------------------------------------------
 
 
-def keys(
-    hosts: HostPool, where: Sequence[Location], *, replacing: bool
-) -> tuple[tuple[tuple[Location, tuple[HostKey, ...], tuple[HostKeyStatus, ...]], ...], HostError | None]:
+@dataclass(frozen=True, slots=True)
+class OfferedKeys:
+    """The keys that a host presents, and how each compares with known_hosts."""
+
+    location: SshLocation
+    keys: tuple[HostKey, ...]
+    statuses: tuple[HostKeyStatus, ...]
+
+
+def read_keys(
+    hosts: HostPool, locations: Sequence[Location], *, replacing: bool
+) -> tuple[tuple[OfferedKeys, ...], HostError | None]:
     """Read the keys of each host, and compare them with known_hosts. Change nothing.
 
     Return the keys of the reachable hosts, and one error for the unreachable ones, or None. A revoked key is always an
     error, and so is a changed key without `replacing`.
     """
-    outcomes = attempt_all(where, lambda one: _shown(hosts, one, replacing=replacing))
-    shown = tuple((o.item, *o.value) for o in outcomes if o.value)
-    errors = sorted((o.error for o in outcomes if o.error), key=lambda e: isinstance(e, HostUnreachable))
+    outcomes = attempt_all(locations, lambda location: _read_host_keys(hosts, location, replacing=replacing))
+    offered = tuple(outcome.value for outcome in outcomes if outcome.value)
+    # Other errors come first, so that the merged error is only a HostUnreachable if all of them are.
+    errors = sorted(
+        (outcome.error for outcome in outcomes if outcome.error), key=lambda e: isinstance(e, HostUnreachable)
+    )
     error = merge_errors(errors) if errors else None
-    if error is None or (shown and isinstance(error, HostUnreachable)):
-        return shown, error
+    if error is None or (offered and isinstance(error, HostUnreachable)):
+        return offered, error
     raise error
 
 
-def _shown(
-    hosts: HostPool, where: Location, *, replacing: bool
-) -> tuple[tuple[HostKey, ...], tuple[HostKeyStatus, ...]]:
-    if not isinstance(where, SshLocation):
+def _read_host_keys(hosts: HostPool, location: Location, *, replacing: bool) -> OfferedKeys:
+    if not isinstance(location, SshLocation):
         raise BadUsage(
-            f"{_name(where)} is reached with `{where}`, so it has no host key to trust",
+            f"{_name(location)} is reached with `{location}`, so it has no host key to trust",
             remedy="leave it out, or pass --ssh",
         )
-    route = hosts.route(where)
+    route = hosts.route(location)
     hop = route[-1]
-    shown = hosts.connections.keys(route)
-    for key in shown:
+    offered = hosts.connections.keys(route)
+    for key in offered:
         known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
     states = known_hosts.key_states(
-        known_hosts.load(hop.known_files), hop.destination, hop.key_name, shown, replace=replacing
+        known_hosts.load(hop.known_files), hop.destination, hop.key_name, offered, replace=replacing
     )
     if any(state != "known" for state in states.values()):
         known_hosts.check_writable(hop.alias, hop.new_keys)
     file = str(hop.new_keys or "")
-    return shown, tuple(HostKeyStatus(hop.alias, hop.key_name, k.kind, k.fingerprint, states[k], file) for k in shown)
+    statuses = (HostKeyStatus(hop.alias, hop.key_name, key.kind, key.fingerprint, states[key], file) for key in offered)
+    return OfferedKeys(location, offered, tuple(statuses))
 
 
-def trust(hosts: HostPool, where: Location, shown: Sequence[HostKey], *, replacing: bool) -> None:
+def trust(hosts: HostPool, offered: OfferedKeys, *, replacing: bool) -> None:
     """Add the keys of a host to the first of its known_hosts files.
 
     It is an error if a line that lists several hosts conflicts with the new keys.
     """
-    assert isinstance(where, SshLocation)  # noqa: S101  others have no keys, and were refused
-    hop = hosts.route(where)[-1]
+    hop = hosts.route(offered.location)[-1]
     path = known_hosts.check_writable(hop.alias, hop.new_keys)
-    known_hosts.trust(path, hop.key_name, shown, replace=replacing, hash_names=hop.hash_names)
+    known_hosts.trust(path, hop.key_name, offered.keys, replace=replacing, hash_names=hop.hash_names)

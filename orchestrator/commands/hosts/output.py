@@ -27,38 +27,39 @@ def checked(hosts: Sequence[HostCheck], *, wide: bool = False) -> str:
 def _row(host: HostCheck) -> tuple[str, ...]:
     if host.latency_s is None:
         return (host.name, host.via, host.user or "-", "-", "-", "-", "UNREACHABLE")
-    latency, systemd = f"{host.latency_s * 1000:.0f} ms", "yes" if host.systemd else "no"
+    latency = f"{host.latency_s * 1000:.0f} ms"
+    systemd = "yes" if host.systemd else "no"
     return (host.name, host.via, host.user, host.root or "-", latency, systemd, "NO ROOT" if host.error else "ok")
 
 
 def host_list(hosts: Sequence[HostCheck], findings: list[UpgradeFinding]) -> schema.HostList:
     """Return the document of `hosts check`."""
-    shown = [
+    shapes = [
         build(
             schema.HostShape,
-            h,
-            reached=h.latency_s is not None,
-            user=h.user or None,
-            root=h.root or None,
-            systemd=None if h.latency_s is None else h.systemd,
-            latency_s=None if h.latency_s is None else round(h.latency_s, 4),
+            host,
+            reached=host.latency_s is not None,
+            user=host.user or None,
+            root=host.root or None,
+            systemd=None if host.latency_s is None else host.systemd,
+            latency_s=None if host.latency_s is None else round(host.latency_s, 4),
         )
-        for h in hosts
+        for host in hosts
     ]
-    return build(schema.HostList, hosts=shown, findings=findings)
+    return build(schema.HostList, hosts=shapes, findings=findings)
 
 
 def keys(statuses: Sequence[HostKeyStatus]) -> str:
     """List the keys with their fingerprints, by host."""
     lines = []
-    for host in dict.fromkeys(k.host for k in statuses):
-        of_host = [k for k in statuses if k.host == host]
-        alias = "" if of_host[0].name == host else f" ({of_host[0].name} in known_hosts)"
+    for host in dict.fromkeys(key.host for key in statuses):
+        host_keys = [key for key in statuses if key.host == host]
+        alias = "" if host_keys[0].name == host else f" ({host_keys[0].name} in known_hosts)"
         lines.append(f"{host}{alias}:")
-        lines += [f"  {k.state:<8}{k.kind:<20} {k.fingerprint}" for k in of_host]
+        lines += [f"  {key.state:<8}{key.kind:<20} {key.fingerprint}" for key in host_keys]
     return "\n".join(lines)
 
 
 def key_list(statuses: Sequence[HostKeyStatus]) -> schema.HostKeyList:
     """Return the document of `hosts trust`."""
-    return build(schema.HostKeyList, keys=[build(schema.HostKeyShape, k, type=k.kind) for k in statuses])
+    return build(schema.HostKeyList, keys=[build(schema.HostKeyShape, key, type=key.kind) for key in statuses])

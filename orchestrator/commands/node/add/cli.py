@@ -59,7 +59,12 @@ def add(
     """
     app = application(common)
     options = additions.AddOptions(
-        tuple(hosts or ()), role, tuple(label or ()), tuple(taint or ()), split(accept), tuple(files or ())
+        hosts=tuple(hosts or ()),
+        role=role,
+        labels=tuple(label or ()),
+        taints=tuple(taint or ()),
+        accept=split(accept),
+        files=tuple(files or ()),
     )
     prepared = additions.prepare(app, options, say)
     for warning in prepared.warnings:

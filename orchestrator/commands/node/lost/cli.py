@@ -59,12 +59,13 @@ def lost(
     member = losses.etcd_member(app, name)
     more = {"lost": {"unmanaged": [pod.pod.key for pod in prepared.gone], "etcdMember": member or None}}
     advice = [losses.etcd_advice(app, member)] if member else []
-    advice += [] if outcome.exit_code else losses.return_advice(app, name)
-    lines = [
+    if not outcome.exit_code:
+        advice += losses.return_advice(app, name)
+    result_lines = [
         f"Moved the pods and volumes off {name} in {elapsed(outcome.took_s)}.",
         f"If the machine comes back: {suggest.orchestrator('node found', name)}",
     ]
-    table = "\n".join(lines) if outcome.run else ""
+    table = "\n".join(result_lines) if outcome.run else ""
     perform.finish(app, outcome, common.output, "evacuated", more=more, table=table, text="\n".join(advice))
 
 

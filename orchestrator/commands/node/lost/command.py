@@ -69,14 +69,15 @@ def etcd_member(app: Connection, name: str) -> str:
     if rancher.distribution([node]):
         return name if rancher.ETCD_ROLE in node.roles else ""
     # Source: kubeadm names a member like its node, and labels etcd's static pods `component: etcd`.
-    static = (p for p in app.reader.pods_on(name).pods if p.mirror and p.namespace == "kube-system")
-    return name if any(p.labels.get("component") == "etcd" for p in static) else ""
+    static_pods = (pod for pod in app.reader.pods_on(name).pods if pod.mirror and pod.namespace == "kube-system")
+    return name if any(pod.labels.get("component") == "etcd" for pod in static_pods) else ""
 
 
 def describe(app: Connection, name: str) -> str:
     """Describe whether a returned node accepts pods, and how many run there."""
-    node, pods = app.reader.node(name), app.reader.pods_on(name).pods
-    running = count(sum(not p.finished for p in pods), "pod")
+    node = app.reader.node(name)
+    pods = app.reader.pods_on(name).pods
+    running = count(len([pod for pod in pods if not pod.finished]), "pod")
     if (cordon := cordon_of(node)) is None:
         return f"It has {running}, and accepts new ones."
     return f"It has {running}, and is still {cordon}.\nTo allow new pods: {suggest.orchestrator('uncordon', name)}"

@@ -29,7 +29,8 @@ def absences(node: Node, lease: LeaseRenewal | None) -> tuple[str, ...]:
     if not node.ready:
         return (f"it is not Ready ({node.why_not_ready})",)
     if lease is None or lease.age_s > LEASE_S:
-        return (f"its kubelet has not renewed its lease {'yet' if lease is None else f'for {elapsed(lease.age_s)}'}",)
+        how_long = "yet" if lease is None else f"for {elapsed(lease.age_s)}"
+        return (f"its kubelet has not renewed its lease {how_long}",)
     return ()
 
 
@@ -37,19 +38,20 @@ def applications(pods: Iterable[Pod], workloads: Sequence[Workload]) -> tuple[st
     """Return the controllers that replace these pods elsewhere, as `Kind namespace/name`."""
     owners = Owners(workloads)
     replacing = {_name(w) for w in workloads if w.wanted is not None and w.kind not in ("DaemonSet", "Job")}
-    found = (owners.identity(pod) for pod in pods)
-    return tuple(sorted({f"{i.kind} {i.namespace}/{i.name}" for i in found} & replacing))
+    pod_owners = (owners.identity(pod) for pod in pods)
+    return tuple(sorted({f"{owner.kind} {owner.namespace}/{owner.name}" for owner in pod_owners} & replacing))
 
 
 def unready(names: Collection[str], workloads: Sequence[Workload], pods: Iterable[Pod]) -> Iterator[str]:
     """Describe each of the applications `names` that has fewer ready pods than it wants, with the reason."""
-    short = {_name(w): f"{w.ready} of {w.wanted} ready" for w in workloads if w.wanted and w.ready < w.wanted}
-    owners, reasons = Owners(workloads), {_name(w): f" ({w.failure})" for w in workloads if w.failure}
+    degraded = {_name(w): f"{w.ready} of {w.wanted} ready" for w in workloads if w.wanted and w.ready < w.wanted}
+    owners = Owners(workloads)
+    reasons = {_name(w): f" ({w.failure})" for w in workloads if w.failure}
     for pod in pods:
         owner = owners.identity(pod)
         if not pod.ready and pod.deleting_since is None and pod.waiting_reason:
             reasons[f"{owner.kind} {owner.namespace}/{owner.name}"] = f" ({pod.waiting_why})"
-    return (f"{name} has {short[name]}{reasons.get(name, '')}" for name in names if name in short)
+    return (f"{name} has {degraded[name]}{reasons.get(name, '')}" for name in names if name in degraded)
 
 
 def _name(workload: Workload) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.node.lost.facts import absences, signs_of_life, unready
@@ -23,7 +25,7 @@ from orchestrator.maintenance.health.reachability import kubelet_problems, read_
 from orchestrator.maintenance.poll import poll_until_clear
 from orchestrator.output.text import count
 
-#: The most names in a message.
+#: The maximum number of names in a message.
 MAX_NAMES = 5
 
 
@@ -44,22 +46,24 @@ class TakeOut(Converge):
         fenced: bool = False
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        out: bool = False  # the node has the taint
+        tainted: bool = msgspec.field(default=False, name="out")
         signs: list[str] = []  # signs that the machine is still running
-        silent: list[str] = []  # what did not respond
+        connection_errors: list[str] = msgspec.field(default_factory=list, name="silent")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         node = reader.node(step.node)
         if out_of_service(node):
-            return self.Facts(out=True, signs=[], silent=[])
+            return self.Facts(tainted=True, signs=[], connection_errors=[])
         answers = run_all((reader.ask_whether_up, reader.ask_kubelet), lambda ask: ask(step.node)).values()
         signs = signs_of_life(node, reader.kubelet_lease(step.node), answers)
-        return self.Facts(out=False, signs=list(signs), silent=[a.text for a in answers if not a.alive])
+        return self.Facts(
+            tainted=False, signs=list(signs), connection_errors=[answer.text for answer in answers if not answer.alive]
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while anything responds, or until the operator confirms that the power is off."""
         node = step.node
-        if facts.out:
+        if facts.tainted:
             return Done("the taint is set")
         if facts.signs:
             return Blocked(
@@ -70,7 +74,8 @@ class TakeOut(Converge):
             )
         if not step.params.fenced:
             return Blocked(
-                f"{node} does not respond ({'; '.join(facts.silent)}), but it may be running without a network",
+                f"{node} does not respond ({'; '.join(facts.connection_errors)}), "
+                "but it may be running without a network",
                 "turn its power off, then confirm that: "
                 f"{suggest.orchestrator('node lost', node, '--fenced').keeping_options()}",
             )
@@ -99,30 +104,38 @@ class Follow(Wait):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         workloads = reader.workloads() if step.params.applications else ()
-        short = any(w.wanted and w.ready < w.wanted for w in workloads)
+        any_degraded = any(w.wanted and w.ready < w.wanted for w in workloads)
         return self.Facts(
-            pods=[p.key for p in leaving(reader.pods_on(step.node).pods)],
+            pods=[pod.key for pod in leaving(reader.pods_on(step.node).pods)],
             volumes=list(reader.node(step.node).attached_volumes),
-            unready=list(unready(step.params.applications, workloads, reader.pods())) if short else [],
+            unready=list(unready(step.params.applications, workloads, reader.pods())) if any_degraded else [],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when nothing is left to move."""
-        left = _left(facts)
-        return Needed(left) if left else Done("its pods are gone, its volumes are detached, its workloads are ready")
+        remaining = _describe_remaining(facts)
+        return (
+            Needed(remaining)
+            if remaining
+            else Done("its pods are gone, its volumes are detached, its workloads are ready")
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Change nothing: the control plane moves everything."""
-        poll_until_clear(run, lambda: _left(self.probe(writer, step)), step.timeout_s or float("inf"))
+        poll_until_clear(run, lambda: _describe_remaining(self.probe(writer, step)), step.timeout_s or float("inf"))
 
 
-def _left(facts: Follow.Facts) -> str:
+def _describe_remaining(facts: Follow.Facts) -> str:
     """Describe what has not moved yet; "" if everything has."""
-    parts = [*_some(facts.pods, "pod"), *_some(facts.volumes, "attached volume"), *facts.unready[:MAX_NAMES]]
+    parts = [
+        *_describe_count(facts.pods, "pod"),
+        *_describe_count(facts.volumes, "attached volume"),
+        *facts.unready[:MAX_NAMES],
+    ]
     return "; ".join(parts)
 
 
-def _some(names: list[str], what: str) -> list[str]:
+def _describe_count(names: list[str], what: str) -> list[str]:
     more = ", …" if len(names) > MAX_NAMES else ""
     return [f"{count(len(names), what)} left ({', '.join(names[:MAX_NAMES])}{more})"] if names else []
 
@@ -137,24 +150,25 @@ class TakeBack(Converge):
         """No parameters: the step's node returns to service."""
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        out: bool  # the node has the taint
+        tainted: bool = msgspec.field(name="out")
         absent: list[str]  # why the node does not count as back
-        starting: bool
+        starting: bool  # it is not back yet, but its machine is up
         old: list[str]  # pods that its kubelet runs, although they were deleted
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         node = reader.node(step.node)
-        out, absent = out_of_service(node), _absences(reader, node)
+        tainted = out_of_service(node)
+        absent = _absences(reader, node)
         return self.Facts(
-            out=out,
+            tainted=tainted,
             absent=list(absent),
             starting=bool(absent) and (not node.lost or reader.ask_whether_up(step.node).alive),
-            old=_old_pods(reader, step.node) if out and not absent else [],
+            old=_old_pods(reader, step.node) if tainted and not absent else [],
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the machine is down. An undo has nothing to do if somebody has removed the taint."""
-        if not facts.out and (step.params.of_run or not facts.absent):
+        if not facts.tainted and (step.params.of_run or not facts.absent):
             return Done("the taint is not set")
         if facts.starting:
             return Needed(f"once the node is Ready: {'; '.join(facts.absent)}", again=True)
@@ -169,20 +183,20 @@ class TakeBack(Converge):
         return Needed("the node has returned, and runs no old pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        def left() -> str:
+        def remaining() -> str:
             absent = _absences(writer, writer.node(step.node))
             return "; ".join(absent) or ", ".join(_old_pods(writer, step.node))
 
-        if not poll_until_clear(run, left, step.timeout_s or float("inf")):
+        if not poll_until_clear(run, remaining, step.timeout_s or float("inf")):
             run.guard()
             writer.remove_taint(writer.node(step.node), OUT_OF_SERVICE)
 
 
 def _absences(reader: ClusterReader, node: Node) -> tuple[str, ...]:
     """Return evidence that the node has not returned, or that a firewall blocks the API server from its kubelet."""
-    found = absences(node, reader.kubelet_lease(node.name))
-    if found or not out_of_service(node):
-        return found
+    problems = absences(node, reader.kubelet_lease(node.name))
+    if problems or not out_of_service(node):
+        return problems
     return tuple(kubelet_problems(node.name, read_kubelet(reader, node.name), None))
 
 

@@ -98,9 +98,9 @@ def remove(
             cordon_first=len(names) < 2 or not has_descheduler(app.reader, say),
         )
     prepared = removals.prepare(app, names, request, say, unreachable=unreachable)
-    found = (*request.safeguards.findings, *prepared.findings)
-    refuse_unaccepted(found, accepted, "the removal")
-    if findings := findings_text(found, accepted):
+    all_findings = (*request.safeguards.findings, *prepared.findings)
+    refuse_unaccepted(all_findings, accepted, "the removal")
+    if findings := findings_text(all_findings, accepted):
         say(findings)
     for warning in prepared.warnings:
         warn(f"warning: {warning}")

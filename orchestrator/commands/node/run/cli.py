@@ -79,29 +79,38 @@ def run(
     healthy again.
     """
     variables = used_variables(f"{text} {prepare or ''}")
-    words, argv = _read(text, variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
+    local_argv, host_argv = _read(text, variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
     hint = "pass one to --prepare, or omit that flag"
-    prepare_words, preparation = ((), ()) if prepare is None else _read(prepare, variables, if_empty=hint)
-    local_files = files_of([words, prepare_words], files or ())
+    local_prepare_argv: tuple[str, ...] = ()
+    host_prepare_argv: tuple[str, ...] = ()
+    if prepare is not None:
+        local_prepare_argv, host_prepare_argv = _read(prepare, variables, if_empty=hint)
+    local_files = files_of([local_argv, local_prepare_argv], files or ())
     timeout_s = duration(timeout, "--timeout")
     if timeout_s < 1:
         raise BadUsage(f'--timeout "{timeout}" is too short', remedy="pass a duration such as 30m")
-    work = HostCommand(
-        argv, timeout_s, local_files, _version(kubelet_version), preparation, variables, on_host(words)[0]
+    host_command = HostCommand(
+        host_argv,
+        timeout_s,
+        files=local_files,
+        kubelet_version=_version(kubelet_version),
+        prepare=host_prepare_argv,
+        variables=variables,
+        program=on_host(local_argv)[0],
     )
-    hosts = HostOptions(policy=reboot, command=work)
+    hosts = HostOptions(policy=reboot, command=host_command)
     maintain_hosts(selection, hosts, WorkerStrategy("rolling"), flags=flags, drains=drains, hooks=hooks, common=common)
 
 
 def _read(text: str, variables: Variables, *, if_empty: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the result of `read_command`, or raise BadUsage."""
     try:
-        words, argv = read_command(text, variables)
+        local_argv, host_argv = read_command(text, variables)
     except ValueError as err:
         raise BadUsage(f"invalid command: {err}", remedy="quote it as you would in a shell") from err
-    if not words or not words[0]:
+    if not local_argv or not local_argv[0]:
         raise BadUsage("no command is given", remedy=if_empty)
-    return words, argv
+    return local_argv, host_argv
 
 
 def _version(text: str) -> versions.Version | None:

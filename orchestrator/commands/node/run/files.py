@@ -13,34 +13,38 @@ from orchestrator.errors import BadUsage
 from orchestrator.maintenance.host_updates.host_command import LocalFile
 from orchestrator.maintenance.packages.files.checksums import digest
 
-_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEAD_BYTES = 256
+#: Matches `./NAME`, unless it is the end of a longer path.
 _RELATIVE = re.compile(r"(?<![\w./])\./([\w.-]+)")
 
 
 def read_command(text: str, variables: Variables) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the words of a command for `files_of`, and its command line on the host.
+    """Return a command's arguments twice: with this machine's paths for `files_of`, and as the host runs them.
 
     Raise ValueError if a quote is not closed.
     """
+    # Replace the playbook's variables, `$NAME` and `${NAME}`, with NUL, to see whether anything else needs a shell.
     masked = text
     for name, _ in variables:
         masked = re.sub(rf"\$\{{{name}\}}|\${name}\b", "\0", masked)
-    words = command_argv(text)
+    argv = command_argv(text)
     # A program whose arguments only need a shell for a playbook's variables is still copied.
     if masked != text and not needs_shell(masked):
-        plain = command_argv(masked)
-        if "\0" not in plain[0]:
-            return plain, command_argv(shlex.quote(on_host(plain)[0]) + FIRST_WORD.sub("", text, count=1))
-    return words, on_host(words)
+        masked_argv = command_argv(masked)
+        if "\0" not in masked_argv[0]:
+            executable = shlex.quote(on_host(masked_argv)[0])
+            arguments = FIRST_WORD.sub("", text, count=1)
+            return masked_argv, command_argv(executable + arguments)
+    return argv, on_host(argv)
 
 
 def files_of(commands: Sequence[Sequence[str]], others: Iterable[Path]) -> tuple[LocalFile, ...]:
     """Return the files to copy for these command lines. A program with a relative path is one of them."""
-    programs = [Path(argv[0]) for argv in commands if _is_local(argv)]
-    arguments = [word for argv in commands for word in argv[1:]]
+    executables = [Path(argv[0]) for argv in commands if _is_local(argv)]
+    arguments = [arg for argv in commands for arg in argv[1:]]
     files: dict[str, LocalFile] = {}
-    for file in map(_read, [*programs, *others]):
+    for file in map(_read, [*executables, *others]):
         if files.setdefault(file.name, file).sha256 != file.sha256:
             raise BadUsage(f"two files are named {file.name}", remedy="rename one: they go to the same directory")
     for name in _RELATIVE.findall(" ".join(arguments)):
@@ -50,8 +54,8 @@ def files_of(commands: Sequence[Sequence[str]], others: Iterable[Path]) -> tuple
                 remedy="add --file",
                 with_flags=("--file", name),
             )
-    for program in programs:
-        _check_script(program)
+    for executable in executables:
+        _check_script(executable)
     return tuple(files.values())
 
 
@@ -82,7 +86,7 @@ def _check_script(path: Path) -> None:
     """Refuse a script that an editor has saved in a form that Linux cannot run, before a node is drained for it."""
     with path.open("rb") as file:
         head = file.read(_HEAD_BYTES)
-    if head.startswith(_MARKS):
+    if head.startswith(_BYTE_ORDER_MARKS):
         raise BadUsage(f"{path} begins with a byte order mark", remedy="save it as UTF-8 without one")
     if b"\0" not in head and b"\r\n" in head:
         raise BadUsage(f"{path} has Windows line endings", remedy="save it with LF line endings")

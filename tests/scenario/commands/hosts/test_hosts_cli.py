@@ -219,8 +219,11 @@ def test_the_default_is_all_nodes_and_names_need_not_be_nodes():
         node("n1", addresses=(NodeAddress("InternalIP", "10.0.0.1"),)), node("k", provider_id="kind://docker/kind/k")
     )
 
-    assert reach.places(cluster, (), say=print) == (SshLocation("n1", "10.0.0.1"), ContainerLocation("docker", "k"))
-    assert reach.places(cluster, ("node/n1", "bastion", "n1"), say=print) == (
+    assert reach.locate_hosts(cluster, (), say=print) == (
+        SshLocation("n1", "10.0.0.1"),
+        ContainerLocation("docker", "k"),
+    )
+    assert reach.locate_hosts(cluster, ("node/n1", "bastion", "n1"), say=print) == (
         SshLocation("n1", "10.0.0.1"),
         SshLocation("bastion", ""),
     )
@@ -229,7 +232,7 @@ def test_the_default_is_all_nodes_and_names_need_not_be_nodes():
 def test_kind_nodes_are_reached_over_ssh_on_request():
     kind = node("k", provider_id="kind://docker/kind/k", addresses=(NodeAddress("InternalIP", "10.0.0.2"),))
 
-    assert reach.places(app(kind, ssh=True), (), say=print) == (SshLocation("k", "10.0.0.2"),)
+    assert reach.locate_hosts(app(kind, ssh=True), (), say=print) == (SshLocation("k", "10.0.0.2"),)
 
 
 def test_the_command_that_accepts_a_key_has_the_options_with_which_the_host_is_found(server, capsys):
@@ -264,10 +267,10 @@ def test_named_hosts_do_not_need_the_api():
     said = []
     gone = app(error=ApiUnreachable("connection refused", remedy="wait"))
 
-    assert reach.places(gone, ("n1",), say=said.append) == (SshLocation("n1", ""),)
+    assert reach.locate_hosts(gone, ("n1",), say=said.append) == (SshLocation("n1", ""),)
     assert "connection refused" in said[0]
     with pytest.raises(ApiUnreachable):
-        reach.places(gone, (), say=said.append)
+        reach.locate_hosts(gone, (), say=said.append)
 
 
 @pytest.fixture
@@ -290,8 +293,8 @@ def test_other_hosts_are_checked_if_one_is_unreachable(server, known_hosts, home
 
         assert [(h.name, bool(h.error)) for h in found] == [("node-2", True), ("node-1", False)]
         assert found[0].latency_s is None
-        shown, away = reach.keys(hosts, [SshLocation("node-1", ""), SshLocation("node-2", "")], replacing=False)
-        assert [place.alias for place, _, _ in shown] == ["node-1"]
+        shown, away = reach.read_keys(hosts, [SshLocation("node-1", ""), SshLocation("node-2", "")], replacing=False)
+        assert [host.location.alias for host in shown] == ["node-1"]
         assert isinstance(away, HostUnreachable)
 
 
@@ -314,7 +317,7 @@ def test_a_host_without_root_access_is_reached_but_fails(server, known_hosts, ho
 
 def test_containers_have_no_keys(pool):
     with pytest.raises(BadUsage, match="kind-worker"):
-        reach.keys(pool, [ContainerLocation("docker", "kind-worker")], replacing=False)
+        reach.read_keys(pool, [ContainerLocation("docker", "kind-worker")], replacing=False)
 
 
 def test_failures_of_several_hosts_are_all_named(server, known_hosts, home):
@@ -324,7 +327,7 @@ def test_failures_of_several_hosts_are_all_named(server, known_hosts, home):
     hosts = HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0)
 
     with pytest.raises(HostKeyChanged, match="node-1") as caught:
-        reach.keys(hosts, [SshLocation("node-1", ""), SshLocation("node-2", "")], replacing=False)
+        reach.read_keys(hosts, [SshLocation("node-1", ""), SshLocation("node-2", "")], replacing=False)
 
     assert "node-2" in caught.value.__notes__[0]
 
@@ -335,7 +338,7 @@ def test_keys_are_refused_without_a_known_hosts_file(server, home):
         HostPool(SshConfig(home / ".ssh/config", None), Secrets(), SystemClock(), retry_timeout_s=0.0) as hosts,
         pytest.raises(BadUsage, match="UserKnownHostsFile"),
     ):
-        reach.keys(hosts, [SshLocation("node-1", "")], replacing=False)
+        reach.read_keys(hosts, [SshLocation("node-1", "")], replacing=False)
 
 
 def test_both_commands_refuse_dev_null_as_known_hosts(server, home, capsys):
