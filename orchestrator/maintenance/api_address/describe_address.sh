@@ -1,3 +1,4 @@
+# Print the API's addresses, this host's addresses, and the virtual IPs that its kube-vip or keepalived manages.
 # $@ URLs of the API, besides the one in admin.conf
 # keepalived's configuration and kube-vip's environment may contain passwords, so only parts of them are printed.
 . ./cluster/facts/frame.sh
@@ -8,6 +9,7 @@ set -u
 resolve() { getent ahosts "$1" | cut -d ' ' -f 1 | sort -u; }
 for url in "$(kubeconfig_value /etc/kubernetes/admin.conf server)" "$@"; do
   [ -n "$url" ] || continue
+  # Reduce the URL to its host, without the brackets of an IPv6 address.
   name=${url#*://}; name=${name%%/*}
   case $name in \[*) name=${name#?}; name=${name%]*} ;; *) name=${name%:*} ;; esac
   heading endpoint "$url" "$name"; resolve "$name" 2> /dev/null | body
@@ -23,6 +25,8 @@ ask unit systemctl is-active keepalived
 ask enabled systemctl is-enabled keepalived
 ! has_timer 2> /dev/null || heading timer
 [ -z "$(programs keepalived)" ] || heading keepalived
+# Split the configuration into one token per line, without comments and passwords. Keep only IP addresses, closing
+# braces, and the keywords that facts.py reads. `priority 100` becomes `priority=100`, and likewise for `weight`.
 # Source: keepalived.conf(5): `#` and `!` begin comments.
 heading keepalived-words
 find -L /etc/keepalived -type f -name '*.conf' -exec cat {} + 2> /dev/null |

@@ -9,17 +9,22 @@ from dataclasses import dataclass
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.manifest import Manifest
-from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.shell import script
 
 #: The arguments are URLs of the API.
 ADDRESS = define("api-address", script(__file__, "describe_address.sh"), 30.0)
 
-KEEPALIVED, KUBE_VIP = "keepalived", "kube-vip"
+KEEPALIVED = "keepalived"
+KUBE_VIP = "kube-vip"
 #: The kubelet would restart it at once, and it would take the address back. So it cannot be asked to hand over.
 KEEPALIVED_POD = "a keepalived pod"
 _HTTPS_PORT = 443
+#: The interface and the address in a line of `ip -o address show`, such as `2: eth0    inet 10.0.0.5/24 …`.
+_ASSIGNED_ADDRESS = re.compile(r"(\S+) +inet6? ([^/\s]+)")
+#: The names in a line of `ip -o link show`, such as `2: eth0@if7: … altname enp0s3`.
+_INTERFACE_NAME = re.compile(r"(?:^\d+:|altname) ([^:@\s\\]+)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +40,7 @@ class HostAddresses:
     """What one host knows about the API's address."""
 
     endpoints: Mapping[str, int]  # IP address of the API -> its port
-    own: Mapping[str, str]  # each of its addresses -> the interface
+    assigned: Mapping[str, str]  # each of its addresses -> the interface
     managers: Mapping[str, str]  # address -> the program that would put it on this host
     configured: frozenset[str]  # the addresses in keepalived's configuration, even if keepalived is stopped
     keepalived_runs: bool  # as a service
@@ -55,54 +60,67 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
     endpoints: dict[str, int] = {}
     resolved: dict[str, frozenset[str]] = {}
     for section in parts.get("endpoint", ()):
-        url, name = section.words[0], section.words[-1]
+        url = section.words[0]
+        name = section.words[-1]
         port = re.search(r":(\d+)(/|$)", url)
         resolved[name] = _addresses([name, *section.text.split()])
         for address in sorted(resolved[name]):
             endpoints.setdefault(address, int(port[1]) if port else _HTTPS_PORT)
 
-    words = parts.text("keepalived-words").split()
+    tokens = parts.text("keepalived-words").split()
     # Other blocks have the addresses of nodes, such as `unicast_peer`.
-    blocks = re.findall(r"virtual_ipaddress\w* ([^}]*)", " ".join(words))
+    blocks = re.findall(r"virtual_ipaddress\w* ([^}]*)", " ".join(tokens))
     configured = _addresses(" ".join(blocks).split())
-    runs, paused = parts.text("unit") == "active", "timer" in parts
-    managers = {}
-    if runs or paused:
-        managers = dict.fromkeys(configured, KEEPALIVED)
-    elif "keepalived" in parts:
-        managers = dict.fromkeys(configured, KEEPALIVED_POD)
-    # Source: kube-vip 1.2, `config_envvar.go`: `address` may be a DNS name, and `vip_address` is the older variable.
-    for section in parts.get("kube-vip", ()):
-        for value in re.findall(r"[=,]([^,\s]+)", section.text):
-            managers |= dict.fromkeys(resolved.get(value) or _addresses([value]), KUBE_VIP)
+    runs = parts.text("unit") == "active"
+    paused = "timer" in parts
 
-    assigned = re.findall(r"(\S+) +inet6? ([^/\s]+)", parts.text("addresses"))
-    own = {address: interface for interface, word in assigned for address in _addresses([word])}
-    interfaces = frozenset(re.findall(r"(?:^\d+:|altname) ([^:@\s\\]+)", parts.text("links"), re.MULTILINE))
-    is_careful = any(word == "nopreempt" or word.startswith("track_") for word in words)
-    enabled = parts.text("enabled") == "enabled"
+    managers = _keepalived_addresses(parts, configured, is_service=runs or paused)
+    managers |= _kube_vip_addresses(parts, resolved)
+    assigned: dict[str, str] = {}
+    for interface, address in _ASSIGNED_ADDRESS.findall(parts.text("addresses")):
+        assigned |= dict.fromkeys(_addresses([address]), interface)
+    is_careful = "nopreempt" in tokens or any(token.startswith("track_") for token in tokens)
     return HostAddresses(
-        endpoints,
-        own,
-        managers,
-        configured,
-        runs,
-        enabled,
-        paused,
+        endpoints=endpoints,
+        assigned=assigned,
+        managers=managers,
+        configured=configured,
+        keepalived_runs=runs,
+        enabled=parts.text("enabled") == "enabled",
+        paused=paused,
         takes_blindly=not is_careful,
-        priority=_priority(words),
-        interfaces=interfaces,
+        priority=_priority(tokens),
+        interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
     )
 
 
-def _priority(words: Sequence[str]) -> VrrpPriority | None:
+def _keepalived_addresses(parts: Sections, configured: Iterable[str], *, is_service: bool) -> dict[str, str]:
+    """Map keepalived's addresses to their manager. A keepalived process without a service is in a pod."""
+    if is_service:
+        return dict.fromkeys(configured, KEEPALIVED)
+    if "keepalived" in parts:
+        return dict.fromkeys(configured, KEEPALIVED_POD)
+    return {}
+
+
+def _kube_vip_addresses(parts: Sections, resolved: Mapping[str, frozenset[str]]) -> dict[str, str]:
+    """Map kube-vip's addresses to their manager. `resolved` has the addresses of the API's DNS names."""
+    # Source: kube-vip 1.2, `config_envvar.go`: `address` may be a DNS name, and `vip_address` is the older variable.
+    managers: dict[str, str] = {}
+    for section in parts.get("kube-vip", ()):
+        for value in re.findall(r"[=,]([^,\s]+)", section.text):  # the values in `address=A,B`
+            managers |= dict.fromkeys(resolved.get(value) or _addresses([value]), KUBE_VIP)
+    return managers
+
+
+def _priority(tokens: Sequence[str]) -> VrrpPriority | None:
     """Return the priority of keepalived's only instance, if its checks are scripts that all have a weight."""
     # Source: keepalived.conf(5), `vrrp_script`: a positive weight is added on success, and a negative one on failure.
     # A failing script without a weight takes the instance out of the election.
-    priorities = [int(word.partition("=")[2]) for word in words if word.startswith("priority=")]
-    weights = [int(word.partition("=")[2]) for word in words if word.startswith("weight=")]
-    all_have_weights = len(weights) == words.count("vrrp_script") and all(weights)
-    if len(priorities) != 1 or not all_have_weights or {"nopreempt", "track_process", "track_file"} & set(words):
+    priorities = [int(token.partition("=")[2]) for token in tokens if token.startswith("priority=")]
+    weights = [int(token.partition("=")[2]) for token in tokens if token.startswith("weight=")]
+    all_have_weights = len(weights) == tokens.count("vrrp_script") and all(weights)
+    if len(priorities) != 1 or not all_have_weights or {"nopreempt", "track_process", "track_file"} & set(tokens):
         return None
     return VrrpPriority(
         healthy=priorities[0] + sum(weight for weight in weights if weight > 0),
@@ -117,17 +135,17 @@ def kube_vip_interface(pod: Manifest) -> str:
     return pod.variables.get("vip_interface") or pod.flag("interface")
 
 
-def _addresses(words: Iterable[str]) -> frozenset[str]:
-    """Return the words that are IP addresses, in their standard form. Every host has the loopback addresses."""
-    found = set()
-    for word in words:
+def _addresses(tokens: Iterable[str]) -> frozenset[str]:
+    """Return the tokens that are IP addresses, in standard form. Skip loopback addresses, which every host has."""
+    addresses = set()
+    for token in tokens:
         try:
-            address = ipaddress.ip_address(word)
+            address = ipaddress.ip_address(token)
         except ValueError:
             continue
         if not address.is_loopback:
-            found.add(str(address))
-    return frozenset(found)
+            addresses.add(str(address))
+    return frozenset(addresses)
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,9 +170,12 @@ class ApiAddress:
 
 def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
     """Return the API's address if these control plane nodes provide it. A managed address takes precedence."""
-    found = []
-    for address, port in {a: port for host in hosts.values() for a, port in host.endpoints.items()}.items():
-        holders = tuple(node for node, host in hosts.items() if address in host.own)
+    candidates = []
+    endpoints: dict[str, int] = {}
+    for host in hosts.values():
+        endpoints |= host.endpoints
+    for address, port in endpoints.items():
+        holders = tuple(node for node, host in hosts.items() if address in host.assigned)
         managers = {node: host.managers[address] for node, host in hosts.items() if address in host.managers}
         # Some installers point each admin.conf at its own node. That is not a shared address.
         is_shared = len(hosts) > 1 and all(address in host.endpoints for host in hosts.values())
@@ -162,12 +183,12 @@ def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
             configured = tuple(node for node, host in hosts.items() if address in host.configured)
             running = {node: hosts[node] for node in configured if node in managers}
             blind = tuple(node for node, host in running.items() if host.takes_blindly or _always_wins(node, running))
-            found.append(ApiAddress(address, port, holders, managers, configured, blind))
-    return max(found, key=lambda each: bool(each.managers), default=None)
+            candidates.append(ApiAddress(address, port, holders, managers, configured, blind))
+    return max(candidates, key=lambda each: bool(each.managers), default=None)
 
 
 def _always_wins(node: str, hosts: Mapping[str, HostAddresses]) -> bool:
     """Return whether a node has the highest priority even while its health checks fail."""
-    own = hosts[node].priority
+    priority = hosts[node].priority
     others = [host.priority for name, host in hosts.items() if name != node]
-    return bool(others) and all(own and other and own.failing > other.healthy for other in others)
+    return bool(others) and all(priority and other and priority.failing > other.healthy for other in others)

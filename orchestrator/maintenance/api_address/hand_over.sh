@@ -10,11 +10,11 @@
 . ./maintenance/components/stop.sh
 set -u
 manager=$1 address=$2 port=$3 pause_s=$4
-is_here() { ip -o address show | grep -q -F " $address/"; }
+holds_address() { ip -o address show | grep -q -F " $address/"; }
 connects() { timeout 1 bash -c ': < "/dev/tcp/$1/$2"' bash "$address" "$port" 2> /dev/null; }
 has_moved() {
   for _ in $(seq 15); do
-    if ! is_here && connects; then return 0; fi
+    if ! holds_address && connects; then return 0; fi
     sleep 0.5
   done
   false
@@ -27,12 +27,13 @@ if [ "$manager" = keepalived ]; then
   systemctl stop keepalived || exit
   has_moved || { echo "no other host took over $address; keepalived was started again" >&2; exit 6; }
   set_timer "$long_timer" "$pause_s" || exit
+  # The handover has worked, so keepalived stays stopped when this script exits.
   at_exit :
   cancel_timer "$short_timer"
 else
   terminate process "$(programs kube-vip)"
   # It may win the next election, too. The step then repeats this, and the kubelet delays a second restart by 10 s.
-  has_moved || is_here || { echo "no other host took over $address" >&2; exit 6; }
+  has_moved || holds_address || { echo "no other host took over $address" >&2; exit 6; }
 fi
 # This host's own clients had the address as their source, and would wait for a timeout.
-is_here || close_sockets "( src [$address] )"
+holds_address || close_sockets "( src [$address] )"

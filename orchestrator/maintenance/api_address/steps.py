@@ -47,17 +47,18 @@ class HandOverAddress(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         address = step.params.virtual_ip
-        url = f"https://{f'[{address}]' if ':' in address else address}:{step.params.port}"
-        own = read_addresses(reader, step.node, url).own
-        if address not in own:
+        url_host = f"[{address}]" if ":" in address else address
+        url = f"https://{url_host}:{step.params.port}"
+        assigned = read_addresses(reader, step.node, url).assigned
+        if address not in assigned:
             return self.Facts()
         others = read_reachable(reader, step.params.successors, url)
-        able = [node for node, host in others.items() if address in host.managers and not host.paused]
-        problems = attempt_all(able, lambda node: parse_api(reader.ask(node, queries.API, "0"))[0])
+        candidates = [node for node, host in others.items() if address in host.managers and not host.paused]
+        problems = attempt_all(candidates, lambda node: parse_api(reader.ask(node, queries.API, "0"))[0])
         return self.Facts(
             holds=True,
-            interface=own[address],
-            other_holders=[node for node, host in others.items() if address in host.own],
+            interface=assigned[address],
+            other_holders=[node for node, host in others.items() if address in host.assigned],
             ready=[each.item for each in problems if not each.error and not each.value],
         )
 
@@ -77,14 +78,16 @@ class HandOverAddress(Converge):
         return Done(why)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        p = step.params
+        params = step.params
         run.guard()
-        argv = invocation(HAND_OVER, manager=p.manager, address=p.virtual_ip, port=str(p.port), pause_s=str(PAUSE_S))
-        remedy = f"check the log of {p.manager} on {names(facts.ready)}, then resume"
-        if p.manager == KUBE_VIP:  # Source: dell/omnia#4992: its election may go through the address itself
+        argv = invocation(
+            HAND_OVER, manager=params.manager, address=params.virtual_ip, port=str(params.port), pause_s=str(PAUSE_S)
+        )
+        remedy = f"check the log of {params.manager} on {names(facts.ready)}, then resume"
+        if params.manager == KUBE_VIP:  # Source: dell/omnia#4992: its election may go through the address itself
             remedy += (
                 f"\nif no node has the address, add it on {step.node}, and delete it there once another node has it:"
-                f"\n`ip address add {p.virtual_ip} dev {facts.interface}`"
+                f"\n`ip address add {params.virtual_ip} dev {facts.interface}`"
             )
         run_command(writer, step.node, argv, timeout_s=_COMMAND_S, remedy=remedy)
         drop_cached_facts(writer, *facts.ready)

@@ -20,7 +20,8 @@ class ProbeMark(StepFacts, frozen=True, kw_only=True):
 
 def probe_owner(run: str, step_id: str) -> str:
     """Return the label value of a step's probe objects. It is also the name of the step's `ProbeMark`."""
-    return f"run-{hashlib.sha256(f'{run} {step_id}'.encode()).hexdigest()[:16]}"
+    digest = hashlib.sha256(f"{run} {step_id}".encode()).hexdigest()
+    return f"run-{digest[:16]}"
 
 
 def may_have_objects(history: History, owner: str) -> bool:
@@ -33,9 +34,11 @@ def remove_probes(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     """Return the waves that an undo needs for the run's unfinished probes."""
     waves = []
     for step in plan.steps():
-        if may_have_objects(history, owner := probe_owner(run, step.id)):
+        owner = probe_owner(run, step.id)
+        if may_have_objects(history, owner):
             params = RemoveProbe.Params(owner=owner, of_run=run)
-            removal = Step(f"0/{step.node}/{RemoveProbe.name}:{owner}", RemoveProbe.name, step.node, params, 120.0)
+            step_id = f"0/{step.node}/{RemoveProbe.name}:{owner}"
+            removal = Step(step_id, RemoveProbe.name, step.node, params, timeout_s=120.0)
             waves.append(Wave((Lane(step.node, (removal,)),)))
     return tuple(waves)
 

@@ -14,8 +14,12 @@ PAUSE_IMAGE = define("pause-image", script(__file__, "pause_image.sh"), 30.0)
 TRY_NETWORK = define("pod-network", script(__file__, "try_network.sh"), 60.0)
 
 #: The checks. Journals store these names, followed by ` (IPv6)` for that family.
-START, OTHER_NODES, DNS, UDP = "pod start", "pod network", "DNS", "UDP"
-SERVICE, UPSTREAM = "new Service", "upstream DNS"
+START = "pod start"
+OTHER_NODES = "pod network"
+DNS = "DNS"
+UDP = "UDP"
+SERVICE = "new Service"
+UPSTREAM = "upstream DNS"
 _IPV6 = " (IPv6)"
 #: In this order, a failure explains the later ones.
 _FAILURES = {
@@ -35,7 +39,7 @@ class ProbeResult(StepFacts, frozen=True, kw_only=True):
     passed: tuple[str, ...] = ()
     failed: dict[str, str] = {}  # check -> its error
     not_checked: str = ""  # why the other checks could not run
-    unreachable: bool = False  # that reason is that the host or its runtime could not be asked
+    unreachable: bool = False  # they could not run because the host or its runtime did not respond
     needs_workloads: bool = False  # it failed for lack of DNS servers or a webhook, whose pods may wait for an uncordon
 
     @property
@@ -52,7 +56,7 @@ class NetworkRequest:
     """One request of `try_network.sh`."""
 
     check: str
-    kind: str
+    kind: str  # `tcp`, `dns` or `upstream`
     addresses: tuple[str, ...] = ()
     port: int = DNS_PORT
 
@@ -79,7 +83,9 @@ def network_requests(
 
 
 def _of_family(addresses: Iterable[str], family: str) -> tuple[str, ...]:
-    return tuple(address for address in addresses if (":" in address) == (family == _IPV6))
+    if family == _IPV6:
+        return tuple(address for address in addresses if ":" in address)
+    return tuple(address for address in addresses if ":" not in address)
 
 
 def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResult:
@@ -87,8 +93,8 @@ def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResul
     parts = sections(answer)
     if "impossible" in parts:
         return ProbeResult(passed=(START,), not_checked=parts.text("impossible"))
-    printed = {int(section.words[0]): section.text.strip() for section in parts.get("request", ())}
-    errors = {request.check: printed.get(number, "no result") for number, request in enumerate(requests)}
+    outputs = {int(section.words[0]): section.text.strip() for section in parts.get("request", ())}
+    errors = {request.check: outputs.get(number, "no result") for number, request in enumerate(requests)}
     return ProbeResult(
         passed=(START, *(check for check, error in errors.items() if not error)),
         failed={check: error for check, error in errors.items() if error},
@@ -105,16 +111,19 @@ def required_checks(before: Mapping[str, ProbeResult], node: str) -> frozenset[s
 
     One that could not be tried there, as on a new node, is required if it passed wherever it was tried.
     """
-    own = before.get(node, ProbeResult())
-    if own.not_checked:
-        return frozenset(own.passed)
+    node_result = before.get(node, ProbeResult())
+    if node_result.not_checked:
+        return frozenset(node_result.passed)
     passed = {check for result in before.values() for check in result.passed}
     failed = {check for result in before.values() for check in result.failed}
-    return frozenset(own.passed).union(passed - failed)
+    return frozenset(node_result.passed).union(passed - failed)
 
 
 def nodes_to_retry(results: Mapping[str, ProbeResult]) -> set[str]:
-    """Return the nodes whose failure may be chance. A check that fails on several nodes, and passes on none, is not."""
+    """Return the nodes whose failure may be transient.
+
+    With several nodes, a check that has passed on none of them is not worth repeating.
+    """
     passed = {check for result in results.values() for check in result.passed}
     expected = BASIC_CHECKS if len(results) == 1 else passed
     return {node for node, result in results.items() if not expected.isdisjoint(result.failed)}

@@ -20,8 +20,10 @@ from orchestrator.maintenance.probe import facts
 from orchestrator.maintenance.probe.facts import SERVICE, START, ProbeResult
 from orchestrator.text import elapsed
 
-#: How long a pod may take to start, and how long a failed request is repeated while routes and rules appear.
-START_S, NETWORK_S = 60.0, 10
+#: How long a pod may take to start.
+START_S = 60.0
+#: How long a failed request is repeated while routes and rules appear.
+NETWORK_S = 10
 #: A probe of the whole cluster tries this many nodes.
 SAMPLE_SIZE = AT_ONCE
 #: The statuses with which RBAC, quotas and policies reject an object.
@@ -39,15 +41,15 @@ def sample_of(nodes: Iterable[Node]) -> list[Node]:
 def may_be_blocked_by_policy(reader: ClusterReader) -> bool:
     """Return whether a network policy may explain why a probe pod's requests fail."""
     try:
-        own = (policy.policy.startswith(f"{SYSTEM_NAMESPACE}/") for policy in reader.policies())
-        return any(own) or bool(reader.policy_engines())
+        in_probe_namespace = (policy.policy.startswith(f"{SYSTEM_NAMESPACE}/") for policy in reader.policies())
+        return any(in_probe_namespace) or bool(reader.policy_engines())
     except ApiForbidden:
         return True
 
 
 @dataclass(frozen=True, slots=True)
 class _Targets:
-    """What the pods of one round connect to."""
+    """What the pods of one batch connect to."""
 
     dns: DnsService | None = None
     service_addresses: tuple[str, ...] = ()
@@ -70,10 +72,10 @@ class Prober:
         """Run each node's checks once."""
         results: dict[str, ProbeResult] = {}
         for first in range(0, len(nodes), AT_ONCE):
-            results |= self._round({node.name: node for node in nodes[first : first + AT_ONCE]}, checks)
+            results |= self._probe_batch({node.name: node for node in nodes[first : first + AT_ONCE]}, checks)
         return results
 
-    def _round(self, nodes: Mapping[str, Node], checks: Mapping[str, Collection[str]]) -> dict[str, ProbeResult]:
+    def _probe_batch(self, nodes: Mapping[str, Node], checks: Mapping[str, Collection[str]]) -> dict[str, ProbeResult]:
         self.guard()
         try:
             targets = self._create_service()  # first, so that its rules are in place when the pods have started
@@ -113,7 +115,8 @@ class Prober:
         if node.labels.get("kubernetes.io/os", "linux") != "linux":
             return ProbeResult(not_checked="it is not a Linux node")
         try:
-            if not (host := self.writer.ask_whether_up(node.name)).alive:
+            host = self.writer.ask_whether_up(node.name)
+            if not host.alive:
                 return ProbeResult(not_checked=host.text, unreachable=True)
             return self._try_pod(node, checks, targets)
         except HostError as err:
@@ -122,15 +125,15 @@ class Prober:
             return _with_api_error(ProbeResult(), START, err)
 
     def _try_pod(self, node: Node, checks: Collection[str], targets: _Targets) -> ProbeResult:
-        found = sections(self.writer.ask(node.name, facts.PAUSE_IMAGE, node.container_runtime))
-        if not found.text("image"):
+        host_facts = sections(self.writer.ask(node.name, facts.PAUSE_IMAGE, node.container_runtime))
+        if not host_facts.text("image"):
             return ProbeResult(not_checked="the runtime's pause image is unknown", unreachable=True)
-        uid = self.writer.probes().create_pod(self.owner, node.name, found.text("image"))
+        uid = self.writer.probes().create_pod(self.owner, node.name, host_facts.text("image"))
         started = self._wait_for_start(uid)
         if START not in started.passed:
             return started
-        if "lacks" in found:
-            return replace(started, not_checked=f"the host has no {found['lacks'][0].words[0]}")
+        if "lacks" in host_facts:
+            return replace(started, not_checked=f"the host has no {host_facts['lacks'][0].words[0]}")
         return self._try_network(node.name, uid, checks, targets)
 
     def _wait_for_start(self, uid: str) -> ProbeResult:
@@ -149,7 +152,7 @@ class Prober:
                 why = newest_warning(self.writer, pod.namespace, uid) or pod.waiting_why
                 return ProbeResult(failed={START: why or f"its kubelet has not started it in {elapsed(waited_s)}"})
             self.guard()
-            self.clock.sleep(min(2.0, max(0.2, waited_s / 10)))
+            self.clock.sleep(min(2.0, max(0.2, waited_s / 10)))  # poll less often as the wait gets longer
 
     def _try_network(self, node: str, uid: str, checks: Collection[str], targets: _Targets) -> ProbeResult:
         if targets.dns is None:
@@ -162,10 +165,12 @@ class Prober:
             if requests and not ready:
                 failed = {request.check: "no DNS pod is Ready" for request in requests}
                 return ProbeResult(passed=(START,), failed=failed, needs_workloads=True)
-            arguments = [word for request in requests for word in request.arguments]
+            arguments = [arg for request in requests for arg in request.arguments]
             answer = self.writer.ask(node, facts.TRY_NETWORK, uid, str(NETWORK_S), *arguments)
             result = facts.parse_network(requests, answer)
-        return _with_api_error(result, SERVICE, targets.error) if targets.error and SERVICE in checks else result
+        if targets.error and SERVICE in checks:
+            return _with_api_error(result, SERVICE, targets.error)
+        return result
 
 
 def _with_api_error(result: ProbeResult, check: str, err: ApiError) -> ProbeResult:

@@ -6,7 +6,8 @@
 . ./cluster/facts/frame.sh
 . ./cluster/facts/connections.sh
 set -u
-uid=$1 patience=$2; shift 2
+uid=$1 retry_timeout_s=$2; shift 2
+# Find the pod's pause process, whose network namespace and resolv.conf the requests use.
 # Source: kubelet, `ToSystemd`: the control group has the pod's UID, with `_` for `-` under systemd.
 pid=
 for file in $(grep -l -s -F -e "pod$uid" -e "pod$(echo "$uid" | tr - _)" /proc/[0-9]*/cgroup); do
@@ -29,7 +30,7 @@ error_of() {
 }
 # `request KIND ADDRESSES PORT` prints the last error. Many clusters have no upstream, so that is not waited for.
 request() {
-  end=$(($(date +%s) + patience))
+  end=$(($(date +%s) + retry_timeout_s))
   while :; do
     for address in ${2:-${nameserver:-127.0.0.1}}; do
       error=$(error_of "$1" "$address" "$3")

@@ -1,4 +1,4 @@
-"""The site's own static pods and files, from the parsed manifests of a host. Pure.
+"""Find the static pods and files that the operator ("the site") has added to kubeadm's, such as kube-vip. Pure.
 
 `node add` copies them, `node remove` deletes them, and `certificates` restarts the pods that read a certificate.
 """
@@ -25,15 +25,27 @@ ENCRYPTION_FLAG = "encryption-provider-config"
 #: What kubeadm writes on each node. Source: its documentation, "Implementation details".
 _KUBECONFIG = re.compile(r"/etc/kubernetes/(admin|super-admin|(bootstrap-)?kubelet|controller-manager|scheduler)\.conf")
 _KUBEADM_DIRECTORIES = (f"{KUBERNETES}/manifests", BACKUPS)
+#: kubeadm's paths, relative to the certificate directory. The empty alternative matches that directory itself.
 _CERTIFICATE = re.compile(
     r"(ca|ca-signer|sa|apiserver(-kubelet-client|-etcd-client)?|front-proxy-(ca|client)"
     r"|etcd/(ca|server|peer|healthcheck-client))\.(crt|key|pub)|etcd|"
 )
 #: Each host has its own. Source: kubeadm, `phases/controlplane/volumes.go`, for the directories with CAs.
-_OF_THE_SYSTEM = ("/etc/ssl", "/etc/pki", "/etc/ca-certificates", "/usr", "/proc", "/sys", "/dev", "/run", "/var/run")
-_OF_THE_HOST = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/localtime", "/etc/machine-id", "/etc/passwd")
+_SYSTEM_DIRECTORIES = (
+    "/etc/ssl",
+    "/etc/pki",
+    "/etc/ca-certificates",
+    "/usr",
+    "/proc",
+    "/sys",
+    "/dev",
+    "/run",
+    "/var/run",
+)
+_HOST_FILES = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/localtime", "/etc/machine-id", "/etc/passwd")
 #: The flags of kubeadm's components whose value is a file that they read.
 _FILE_FLAG = re.compile(r"(?!log-file$).*(file|config)")
+#: An absolute path at the start of a text, or after whitespace, `=`, a comma or a quote.
 _PATH = re.compile(r"(?:^|(?<=[\s=,\"']))/[^\s=,\"']+")
 
 
@@ -56,58 +68,76 @@ def take_inventory(manifests: Sequence[Manifest], pki: str) -> SiteInventory:
     directories: set[str] = set()
     pod_settings: set[str] = set()
     encryption = ""
-    for manifest in (each for each in manifests if each.name in STATIC and each.path.endswith(".yaml")):
-        named = (manifest.host_path(value) for flag, value in manifest.flags if _FILE_FLAG.fullmatch(flag))
+    kubeadm_manifests = [each for each in manifests if each.name in STATIC and each.path.endswith(".yaml")]
+    for manifest in kubeadm_manifests:
+        flag_paths = (manifest.host_path(value) for flag, value in manifest.flags if _FILE_FLAG.fullmatch(flag))
         encryption = encryption or manifest.host_path(manifest.flag(ENCRYPTION_FLAG))
-        settings.update(path for path in named if path)
+        settings.update(path for path in flag_paths if path)
         for path in manifest.host_volumes.values():
             if is_below(path, "/etc"):
                 settings.add(path)
             elif manifest.name != "etcd":  # its data directory is kubeadm's concern
                 directories.add(path)
-    for path in (path for pod in pods for path in pod.host_volumes.values()):
+    pod_mounts = [path for pod in pods for path in pod.host_volumes.values()]
+    for path in pod_mounts:
         if is_below(path, KUBERNETES):
             settings.add(path)
         elif is_below(path, "/etc"):
             pod_settings.add(path)
 
-    def own(paths: Iterable[str]) -> tuple[str, ...]:
-        kept = {path for path in map(posixpath.normpath, paths) if _is_the_sites(path, pki)}
-        return tuple(sorted(path for path in kept if posixpath.dirname(path) not in kept))
+    return SiteInventory(
+        pods=pods,
+        settings=_site_paths(settings, pki),
+        pod_settings=_site_paths(pod_settings, pki),
+        directories=_site_paths(directories - settings, pki),
+        encryption=encryption,
+    )
 
-    return SiteInventory(pods, own(settings), own(pod_settings), own(directories - settings), encryption)
+
+def _site_paths(paths: Iterable[str], pki: str) -> tuple[str, ...]:
+    """Leave out the paths of kubeadm and of the system, and those whose directory is already listed."""
+    site_paths = {path for path in map(posixpath.normpath, paths) if _is_site_path(path, pki)}
+    return tuple(sorted(path for path in site_paths if posixpath.dirname(path) not in site_paths))
 
 
 def site_pods(manifests: Iterable[Manifest]) -> tuple[Manifest, ...]:
     """Return the static pods that are not kubeadm's. A stray copy of one of kubeadm's manifests is not the site's."""
-    return tuple(each for each in manifests if each.pod_name and not {each.pod_name, each.name} & set(STATIC))
+    return tuple(
+        each for each in manifests if each.pod_name and each.pod_name not in STATIC and each.name not in STATIC
+    )
 
 
-def _is_the_sites(path: str, pki: str) -> bool:
+def _is_site_path(path: str, pki: str) -> bool:
     if is_below(KUBERNETES, path) or _KUBECONFIG.fullmatch(path):
         return False
     if is_below(path, pki):
         return not _CERTIFICATE.fullmatch(path.removeprefix(pki).lstrip("/"))
-    return not any(is_below(path, other) for other in (*_KUBEADM_DIRECTORIES, *_OF_THE_SYSTEM, *_OF_THE_HOST))
+    return not any(is_below(path, other) for other in (*_KUBEADM_DIRECTORIES, *_SYSTEM_DIRECTORIES, *_HOST_FILES))
 
 
 def is_below(path: str, directory: str) -> bool:
-    """Return whether a path is a directory, or in it."""
+    """Return whether `path` is `directory` itself, or is inside it."""
     return f"{path.rstrip('/')}/".startswith(f"{directory.rstrip('/')}/")
 
 
 def paths_in(manifest: Manifest) -> tuple[str, ...]:
     """Return every absolute path that a manifest mentions. Those in its main container become paths on the host."""
-    found = [path for text in _texts(manifest.spec) for path in _PATH.findall(text) if not path.startswith("//")]
-    return tuple(dict.fromkeys(each for path in found for each in (path, manifest.host_path(path)) if each))
+    paths = []
+    for text in _strings_in(manifest.spec):
+        for path in _PATH.findall(text):
+            if not path.startswith("//"):
+                paths += [path, manifest.host_path(path)]
+    return tuple(dict.fromkeys(path for path in paths if path))
 
 
-def _texts(value: object) -> Iterator[str]:
+def _strings_in(value: object) -> Iterator[str]:
     if isinstance(value, str):
         yield value
-    elif isinstance(value, dict | list):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _texts(item)
+    elif isinstance(value, dict):
+        yield from _strings_in(list(value.values()))
+    elif isinstance(value, list):
+        for item in value:
+            yield from _strings_in(item)
 
 
 def certificate_readers(manifests: Iterable[Manifest], pki: str) -> tuple[Manifest, ...]:
@@ -135,13 +165,13 @@ def parse_paths(host: str, answer: str) -> Listing:
     if "end" not in parts:
         raise FactUnreadable(f"{host}: the output is incomplete", remedy=suggest.orchestrator("hosts check", host))
     lines = (line.partition("  ") for section in parts.get("path", ()) for line in section.text.splitlines())
+    entries = {}
+    for section in parts.get("directory", ()):
+        entries[" ".join(section.words)] = tuple(map(posixpath.basename, section.text.splitlines()))
     return Listing(
-        tuple(" ".join(section.words) for section in parts.get("path", ())),
-        {path: checksum for checksum, _, path in lines},
-        {
-            " ".join(section.words): tuple(map(posixpath.basename, section.text.splitlines()))
-            for section in parts.get("directory", ())
-        },
+        existing=tuple(" ".join(section.words) for section in parts.get("path", ())),
+        checksums={path: checksum for checksum, _, path in lines},
+        entries=entries,
     )
 
 
@@ -149,6 +179,7 @@ def for_new_node(text: str, old_address: str, new_address: str) -> str:
     """Return the text of a manifest with a node's own IP address replaced."""
     if not old_address:
         return text
+    # Match only the complete address: 10.0.0.1 must not match in 10.0.0.12.
     ending = r"(?![\w:])" if ":" in old_address else r"(?!\w|\.\d)"
     return re.sub(rf"(?<![\w.]){re.escape(old_address)}{ending}", new_address, text)
 
@@ -169,6 +200,7 @@ def copy_for(peers: Mapping[str, tuple[str, Manifest | None]], address: str) -> 
     # Source: kube-vip/kube-vip#684: the first node often has super-admin.conf in its manifest. No other has that file.
     as_is = {node: pod.text.replace("/super-admin.conf", "/admin.conf") for node, pod in pods.items()}
     adapted = [for_new_node(text, peers[node][0], address) for node, text in as_is.items()]
+    # The nodes have to agree: either apart from their own addresses, or exactly.
     for texts in (adapted, list(as_is.values())):
         if all(Manifest("", text).document == Manifest("", texts[0]).document for text in texts):
             return texts[0], ""

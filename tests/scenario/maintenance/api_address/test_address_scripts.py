@@ -45,7 +45,7 @@ def test_keepalived_is_recognized_without_printing_its_password(host):
 
     found = read_addresses(host, "cp-1")
 
-    assert (found.endpoints, found.own, found.managers) == ({VIP: 8443}, {VIP: "eth0"}, {VIP: KEEPALIVED})
+    assert (found.endpoints, found.assigned, found.managers) == ({VIP: 8443}, {VIP: "eth0"}, {VIP: KEEPALIVED})
     assert found.takes_blindly
     assert "12.34" not in host.ask("cp-1", ADDRESS)
 
