@@ -127,7 +127,7 @@ def test_a_disabled_unit_counts_if_it_runs_or_was_stopped_by_a_stop():
     host = ClusterHost.of(Node.at("worker", "198.18.0.2"), HostServices("worker", services))
 
     assert [unit for _, unit in host.units] == ["kubelet.service", "proxy.service"]
-    assert (host.control_plane, host.place.internal_ip) == (False, "198.18.0.2")
+    assert (host.control_plane, host.as_node.internal_ip) == (False, "198.18.0.2")
 
 
 def test_a_record_of_a_later_version_is_read_and_a_damaged_one_is_listed():
