@@ -114,10 +114,8 @@ def parse_notes(host: str, answer: str) -> HostNotes:
             f"{host}: the record of the stop cannot be read: {err}",
             remedy=f"each control plane node has a copy, and a start works without one; on {host}: rm {RECORD_FILE}",
         ) from err
-    expiries = {}
-    for section in parts.get("certificate", ()):
-        if expires := of_bundle(section.text.encode()):
-            expiries[section.words[0]] = expires
+    parsed = {section.words[0]: of_bundle(section.text.encode()) for section in parts.get("certificate", ())}
+    expiries = {file: expires for file, expires in parsed.items() if expires}
     return HostNotes(record, clock=float(parts.text("clock")), certificates=expiries, powers_off="powers-off" in parts)
 
 

@@ -124,9 +124,9 @@ def paths_in(manifest: Manifest) -> tuple[str, ...]:
     """Return every absolute path that a manifest mentions. Those in its main container become paths on the host."""
     paths = []
     for text in _strings_in(manifest.spec):
-        for path in _PATH.findall(text):
-            if not path.startswith("//"):
-                paths += [path, manifest.host_path(path)]
+        mentioned = [path for path in _PATH.findall(text) if not path.startswith("//")]
+        for path in mentioned:
+            paths += [path, manifest.host_path(path)]
     return tuple(dict.fromkeys(path for path in paths if path))
 
 
