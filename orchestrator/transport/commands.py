@@ -42,6 +42,7 @@ _UNSET = "unset TMOUT ENV BASH_ENV CDPATH GREP_OPTIONS POSIXLY_CORRECT TAR_OPTIO
 # Source: kubernetes.io, "Installing kubeadm", without a package manager: /usr/local/bin, on Flatcar /opt/bin.
 _PATH = 'PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin"; export PATH; '
 # macOS, where hooks can run, has no timeout(1). There, this process kills commands that take too long.
+# `shift 7` drops what `with_timeout` puts before the command: the locale, and `timeout -k SECONDS SECONDS`.
 _NO_TIMEOUT = f'command -v timeout > /dev/null || {{ shift 7; set -- {" ".join(LOCALE)} "$@"; }}; '
 # The command is a child of this shell, which reports a signal as an exit status. sshd reports signals in another
 # message.
@@ -95,7 +96,8 @@ def with_marks(
 
 def find_other_boot(message: str, mark: str) -> str | None:
     """Return the boot ID of a host that did not start a command of `with_marks` for that reason, else None."""
-    return found[1] if (found := re.search(f"{mark} boot (.*)", message)) else None
+    match = re.search(f"{mark} boot (.*)", message)
+    return match[1] if match else None
 
 
 def marks(mark: str) -> tuple[bytes, bytes]:
@@ -122,12 +124,18 @@ def line(argv: Sequence[str]) -> str:
     """Return a command as one line that every login shell reads in the same way."""
     # Source: RFC 4254 section 6.5: `exec` carries one string; OpenSSH runs it as `$SHELL -c STRING`. Between single
     # quotes, fish reads backslashes before quotes and backslashes, csh reads `!`, and ends at the end of a line.
-    code = "".join(c if c in _SAFE else "".join(f"\\0{b:03o}" for b in c.encode()) for c in shlex.join(argv))
+    code = "".join(char if char in _SAFE else _octal_escape(char) for char in shlex.join(argv))
     return f"sh -c '{_DECODE}' sh '{code}'"
 
 
+def _octal_escape(char: str) -> str:
+    return "".join(f"\\0{byte:03o}" for byte in char.encode())
+
+
 #: Exit statuses of the commands below.
-MISSING, DAMAGED, IS_DIRECTORY = 66, 74, 73
+MISSING = 66
+DAMAGED = 74
+IS_DIRECTORY = 73
 
 
 def read_file(path: str) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from orchestrator.errors import BadUsage
 from orchestrator.transport.known_hosts import SSH_PORT, known_name
-from orchestrator.transport.locate import format_destination, parse_destination
+from orchestrator.transport.locate import SshLocation, format_destination, parse_destination
 from orchestrator.transport.settings import (
     HOST,
     SYSTEM_FILE,
@@ -102,11 +102,11 @@ class SshConfig:
             return (target,)
         # As in ssh, the first jump host can have its own ProxyJump. Each later one is reached through the previous one.
         first, *later = (_parse_jump(word) for word in jump.split(","))
-        return (
-            *self._route(first[0], (), first[1], first[2], depth + 1),
-            *(_hop(self._read(*jump), jump[0], (), jump[2]) for jump in later),
-            target,
-        )
+        hops = list(self._route(first.alias, (), first.user, first.port, depth + 1))
+        for host in later:
+            host_settings = self._read(host.alias, host.user, host.port)
+            hops.append(_hop(host_settings, host.alias, (), host.port))
+        return (*hops, target)
 
     def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
         """Return the settings of `ssh NAME` if a block matches the name, otherwise those of `ssh ADDRESS`."""
@@ -120,6 +120,7 @@ class SshConfig:
 
 
 def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
+    """Return the hop at the host's first address, with the other addresses chained to it as fallbacks."""
     host_name = settings.one("hostname")
     addresses = addresses if addresses and host_name in (alias, addresses[0]) else (host_name,)
     first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
@@ -130,8 +131,10 @@ def _hop(settings: SshSettings, alias: str, addresses: Sequence[str], port: int)
 
 
 def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
-    user, digits = settings.one("user"), settings.one("port") or str(SSH_PORT)
-    if not digits.isdecimal() or not 0 < (port := int(digits)) < 65536:  # the simpler parser does not check this
+    user = settings.one("user")
+    digits = settings.one("port") or str(SSH_PORT)
+    port = int(digits) if digits.isdecimal() else 0
+    if not 0 < port < 65536:  # paramiko's parser does not check this
         raise BadUsage(f'{alias}: invalid Port "{digits}": must be 1 to 65535', remedy="fix it in ~/.ssh/config")
     if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
         raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
@@ -154,7 +157,9 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         "l": platform.node(),
         "L": platform.node().partition(".")[0],
     }
-    user_files, system_files = (_paths(settings.one(k), tokens) for k in ("userknownhostsfile", "globalknownhostsfile"))
+    user_files = _paths(settings.one("userknownhostsfile"), tokens)
+    system_files = _paths(settings.one("globalknownhostsfile"), tokens)
+    revoked = settings.one("revokedhostkeys")
     timeout = settings.one("connecttimeout")
     options = "" if port == SSH_PORT else f"-p {port} "
     options += "" if address == settings.one("hostname") else f"-o HostName={address} "
@@ -170,7 +175,7 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
         identities_only=settings.yes("identitiesonly"),
         known_files=(*user_files, *system_files),
         new_keys=next(iter(user_files), None),
-        revoked_keys=_path(revoked, tokens) if (revoked := settings.one("revokedhostkeys")) else None,
+        revoked_keys=_path(revoked, tokens) if revoked else None,
         hash_names=settings.yes("hashknownhosts"),
         proxy_command=_expand(settings.one("proxycommand"), tokens),
         debug_command=f"ssh -v {options}{shlex.quote(f'{user}@{settings.name}')}",
@@ -178,10 +183,10 @@ def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
     )
 
 
-def _parse_jump(word: str) -> tuple[str, str, int]:
+def _parse_jump(word: str) -> SshLocation:
     if not (jump := parse_destination(word.strip())):
         raise BadUsage(f'invalid ProxyJump "{word}": must be [user@]host[:port]', remedy="fix it in ~/.ssh/config")
-    return jump.alias, jump.user, jump.port
+    return jump
 
 
 def _agent(setting: str, tokens: Mapping[str, str]) -> str:

@@ -48,7 +48,8 @@ PIECE_BYTES = 1 << 20
 KEEP_BYTES = 2 << 20
 
 # Exit statuses of the scripts.
-_OTHER_COMMAND, _RUNNING = 73, 76
+_OTHER_COMMAND = 73
+_RUNNING = 76
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,24 +100,26 @@ def run_detached(
     """
     began = clock.now()
 
-    def patiently(work: Callable[[], Completed], deadline: float) -> Completed:
+    def with_retries(work: Callable[[], Completed], deadline: float) -> Completed:
         try:
             return retry.call(retry.HOST_DOWN, work, clock=clock, deadline=deadline, scheduled=waiting)
         except HostUnreachable as err:
             err.add_note(f"{describe_command(argv)} may still be running on {host.name}; see {unit.directory} there")
             raise
 
-    patiently(lambda: _start(host, argv, unit, timeout_s), began + timeout_s)
+    with_retries(lambda: _start(host, argv, unit, timeout_s), began + timeout_s)
     deadline = clock.now() + timeout_s + commands.KILL_AFTER_S + commands.GRACE_S
     with CommandOutput(on_line=on_line, keep_bytes=KEEP_BYTES) as output:
-        out = err = 0
+        stdout_offset = stderr_offset = 0
         while True:
-            status = _parse(host, unit, patiently(partial(_read, host, unit, out, err), deadline).stdout)
-            out, err = out + len(status.out), err + len(status.err)
+            response = with_retries(partial(_read, host, unit, stdout_offset, stderr_offset), deadline)
+            status = _parse(host, unit, response.stdout)
+            stdout_offset += len(status.out)
+            stderr_offset += len(status.err)
             output.out(status.out)
             output.err(status.err)
             if PIECE_BYTES in (len(status.out), len(status.err)):
-                continue
+                continue  # more output is waiting
             if status.state == "ended":
                 return Completed(tuple(argv), status.rc, output.stdout, output.stderr, clock.now() - began)
             if status.state in ("late", "vanished", "absent") or clock.now() >= deadline:
@@ -152,11 +155,18 @@ def _after_last_script(argv: Sequence[str]) -> Sequence[str]:
 
 
 def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Completed:
-    words = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
-    run = f"#!/bin/sh\nset -- {words}\n{script(__file__, 'detached_run.sh')}".encode()
+    run_args = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
+    run = f"#!/bin/sh\nset -- {run_args}\n{script(__file__, 'detached_run.sh')}".encode()
     digest = hashlib.sha256(run).hexdigest()
-    same = _after_last_script(argv)
-    args = [unit.directory, unit.name, shlex.join(argv), digest, "yes" if unit.systemd else "no", shlex.join(same)]
+    identifying_args = _after_last_script(argv)
+    args = [
+        unit.directory,
+        unit.name,
+        shlex.join(argv),
+        digest,
+        "yes" if unit.systemd else "no",
+        shlex.join(identifying_args),
+    ]
     start = command_line(script(__file__, "detached_start.sh"), args)
     done = host.run(start, stdin=run, timeout_s=ASK_S, repeatable=True)
     if done.rc == _OTHER_COMMAND:
@@ -177,14 +187,22 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
 class _JobStatus:
     """The state of a command (running, ended, late, vanished or absent), and the new bytes of both streams."""
 
-    state: str
+    state: str  # `late`: killed after its timeout; `vanished`: stopped without an exit status; `absent`: not started
     rc: int
     out: bytes
     err: bytes
 
 
-def _read(host: Host, unit: Unit, out: int, err: int, *, wait_s: int = WATCH_S, most: int = PIECE_BYTES) -> Completed:
-    args = [unit.directory, str(out), str(err), str(most), str(wait_s)]
+def _read(
+    host: Host,
+    unit: Unit,
+    stdout_offset: int,
+    stderr_offset: int,
+    *,
+    wait_s: int = WATCH_S,
+    max_bytes: int = PIECE_BYTES,
+) -> Completed:
+    args = [unit.directory, str(stdout_offset), str(stderr_offset), str(max_bytes), str(wait_s)]
     argv = command_line(script(__file__, "detached_read.sh"), args)
     return check_result(host, host.run(argv, timeout_s=ASK_S + wait_s, repeatable=True, private=True))
 
@@ -193,7 +211,8 @@ def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
     head, _, rest = answer.partition(b"\n")
     try:
         state, rc, out_bytes, err_bytes = head.decode().split()
-        out, err = int(out_bytes), int(err_bytes)
+        out = int(out_bytes)
+        err = int(err_bytes)
         if out + err != len(rest):
             raise ValueError(f"{len(rest)} bytes instead of {out} and {err}")
         return _JobStatus(state, int(rc) if state == "ended" else -1, rest[:out], rest[out:])
@@ -206,7 +225,7 @@ def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
 
 def state(host: Host, unit: Unit) -> tuple[str, int]:
     """Return the state of a command (absent, running, ended, late or vanished), and its exit status if it ended."""
-    status = _parse(host, unit, _read(host, unit, 0, 0, wait_s=0, most=0).stdout)
+    status = _parse(host, unit, _read(host, unit, 0, 0, wait_s=0, max_bytes=0).stdout)
     return status.state, status.rc
 
 

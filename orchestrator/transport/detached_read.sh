@@ -1,5 +1,6 @@
 . ./transport/detached_alive.sh
-dir=$1 out=$2 err=$3 most=$4 wait_s=$5
+# `out` and `err` are the numbers of bytes that the caller has already read.
+dir=$1 out=$2 err=$3 max_bytes=$4 wait_s=$5
 # Print one line with the state, the exit status, and how many new bytes of stdout and stderr follow. Wait up to $wait_s
 # seconds for a change, measured by the clock, because one check can take a second on a busy host. Everything goes to
 # one stream, because sudo may print to the other. Source: proc(5), `uptime`.
@@ -24,8 +25,8 @@ while :; do
   [ "$uptime_s" -lt "$end" ] || break
   sleep 0.1
 done
-[ "$out_bytes" -le "$most" ] || out_bytes=$most
-[ "$err_bytes" -le "$most" ] || err_bytes=$most
+[ "$out_bytes" -le "$max_bytes" ] || out_bytes=$max_bytes
+[ "$err_bytes" -le "$max_bytes" ] || err_bytes=$max_bytes
 echo "$state $out_bytes $err_bytes"
 tail -c "+$((out + 1))" "$dir/stdout" 2> /dev/null | head -c "$out_bytes"
 tail -c "+$((err + 1))" "$dir/stderr" 2> /dev/null | head -c "$err_bytes"

@@ -1,3 +1,4 @@
+# Run a detached command at most once, and store its output and exit status. `detached.py` describes the files.
 # $1 the command's directory; $2 its timeout in seconds; $3 … the command
 cd "$1" || exit 1
 umask 077
@@ -13,6 +14,7 @@ read -r begun _ < /proc/uptime
 (shift 2; exec "$@") > stdout 2> stderr < /dev/null
 rc=$?
 read -r ended _ < /proc/uptime
+# These are the exit codes of the implementations of timeout(1). The command may use them too, so check the time.
 case $rc in 124 | 125 | 137 | 143) [ "$((${ended%.*} - ${begun%.*}))" -lt "$2" ] || : > timed_out ;; esac
 echo "$rc" > rc.new
 sync -d rc.new stdout stderr

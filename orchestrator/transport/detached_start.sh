@@ -1,8 +1,10 @@
-dir=$1 unit=$2 argv=$3 digest=$4 systemd=$5 same=$6
+# Save the script on standard input as `$dir/run` and start it, unless it was started before.
+# Exit codes: 73 the directory belongs to another command; 74 the script arrived damaged; 75 it did not start.
+dir=$1 unit=$2 argv=$3 digest=$4 systemd=$5 identifying_args=$6
 set -eu; umask 077
 mkdir -p -- "$dir"
 # The directory belongs to a different command if the last words differ.
-[ ! -e "$dir/argv" ] || case $(cat "$dir/argv") in *"$same") ;; *) exit 73 ;; esac
+[ ! -e "$dir/argv" ] || case $(cat "$dir/argv") in *"$identifying_args") ;; *) exit 73 ;; esac
 if [ ! -e "$dir/started" ]; then
   new="$dir/run.$$"
   cat > "$new"

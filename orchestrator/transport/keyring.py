@@ -49,22 +49,33 @@ class Keyring:
                 if key.blob in in_files or not hop.identities_only:
                     name = f"{HostKey(key.get_name(), key.blob)} of the agent"
                     yield from _with_certificates(name, key, key.blob, certificates, offered)
-        exists = os.path.exists  # raises nothing, unlike Path.exists
-        # Lazy, so that no passphrase is requested for a copy of a key that was offered in the meantime.
-        files: Iterable[Path] = (path for path in hop.key_files if exists(path) and _public_half(path) not in offered)
+        for path, key in self._keys_in_files(hop.key_files, offered):
+            if isinstance(key, HostAuthFailed):
+                yield str(path), key
+            else:
+                yield from _with_certificates(str(path), copy.copy(key), key.asbytes(), certificates, offered)
+
+    def _keys_in_files(self, paths: Iterable[Path], offered: set[bytes]) -> Iterator[tuple[Path, Any]]:
+        """Yield each file with its key or its error. Files that need a passphrase come last."""
         locked: list[Path] = []
-        for load in (self._load, self._unlock):
-            for path in files:
-                try:
-                    key = load(path)
-                except HostAuthFailed as err:
-                    yield str(path), err
-                    continue
-                if key is None:
-                    locked.append(path)
-                else:
-                    yield from _with_certificates(str(path), copy.copy(key), key.asbytes(), certificates, offered)
-            files = locked
+        for path in paths:
+            # `offered` grows while this runs, so no passphrase is requested for a copy of a key that was just offered.
+            if not os.path.exists(path) or _public_half(path) in offered:  # noqa: PTH110  Path.exists can raise
+                continue
+            try:
+                key = self._load(path)
+            except HostAuthFailed as err:
+                key = err
+            if key is None:
+                locked.append(path)
+            else:
+                yield path, key
+        for path in locked:
+            try:
+                key = self._unlock(path)
+            except HostAuthFailed as err:
+                key = err
+            yield path, key
 
     def _load(self, path: Path, passphrase: bytes = b"") -> Any | None:
         """Return the key in a file; None if the passphrase is missing or wrong."""
@@ -119,11 +130,12 @@ def _with_certificates(
 
 def _certifies(certificate: paramiko.PublicBlob, blob: bytes) -> bool:
     # Source: PROTOCOL.certkeys: a certificate has its type, a nonce, and then the key without the key's type.
-    theirs, ours = paramiko.Message(certificate.key_blob), paramiko.Message(blob)
-    if theirs.get_text() == ours.get_text():
+    certificate_fields = paramiko.Message(certificate.key_blob)
+    key_fields = paramiko.Message(blob)
+    if certificate_fields.get_text() == key_fields.get_text():
         return False
-    theirs.get_binary()
-    return bool(theirs.get_remainder().startswith(ours.get_remainder()))
+    certificate_fields.get_binary()  # skip the nonce
+    return bool(certificate_fields.get_remainder().startswith(key_fields.get_remainder()))
 
 
 def _public_half(path: Path) -> bytes:

@@ -25,8 +25,10 @@ from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refuse
 from orchestrator.paths import replace_file
 
 SSH_PORT = 22
-_REVOKED = "do not connect: anyone who has this key can impersonate the host. Generate new host keys"
-_OWN_FILE = "set UserKnownHostsFile for this host in ~/.ssh/config to a file of your own, such as ~/.ssh/known_hosts"
+_REVOKED_HINT = "do not connect: anyone who has this key can impersonate the host. Generate new host keys"
+_OWN_FILE_HINT = (
+    "set UserKnownHostsFile for this host in ~/.ssh/config to a file of your own, such as ~/.ssh/known_hosts"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +92,8 @@ def covers(names: str, name: str) -> bool:
 
 def _matches(pattern: str, name: str) -> bool:
     """Match `*` and `?` only: the brackets of `[host]:port` have no special meaning, as they would have for fnmatch."""
-    regex = "".join(".*" if c == "*" else "." if c == "?" else re.escape(c) for c in pattern)
+    wildcards = {"*": ".*", "?": "."}
+    regex = "".join(wildcards.get(char, re.escape(char)) for char in pattern)
     return re.fullmatch(regex, name) is not None
 
 
@@ -147,21 +150,23 @@ class HostKeyVerdict(Enum):
     REVOKED = "revoked"
 
 
-def judge(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[HostKeyVerdict, tuple[KnownHost, ...]]:
+def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[HostKeyVerdict, tuple[KnownHost, ...]]:
     """Return the verdict on a key, and the entries that it is based on."""
     # A key of a new type counts as changed if the host has a known key. A connection asks for the known types first, so
     # the host presents another type only if it has lost the known keys.
     matching = [entry for entry in entries if entry.covers(name)]
     if revoked := tuple(entry for entry in matching if entry.marker == "@revoked" and entry.key == key):
         return HostKeyVerdict.REVOKED, revoked
-    plain = [entry for entry in matching if not entry.marker]
-    if same := tuple(entry for entry in plain if entry.key == key):
+    unmarked = [entry for entry in matching if not entry.marker]
+    if same := tuple(entry for entry in unmarked if entry.key == key):
         return HostKeyVerdict.KNOWN, same
-    if plain:
-        return HostKeyVerdict.CHANGED, tuple(entry for entry in plain if entry.key.kind == key.kind) or tuple(plain)
+    if unmarked:
+        return HostKeyVerdict.CHANGED, tuple(entry for entry in unmarked if entry.key.kind == key.kind) or tuple(
+            unmarked
+        )
     # Source: sshconnect.c, `check_host_key`: "checking without port identifier".
     if host := _without_port(name):
-        verdict, reasons = judge(entries, host, key)
+        verdict, reasons = evaluate_key(entries, host, key)
         if verdict in (HostKeyVerdict.KNOWN, HostKeyVerdict.REVOKED):
             return verdict, reasons
     return HostKeyVerdict.UNKNOWN, tuple(entry for entry in matching if entry.marker == "@cert-authority")
@@ -169,9 +174,9 @@ def judge(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[HostKe
 
 def kinds(entries: Iterable[KnownHost], name: str) -> tuple[str, ...]:
     """Return the types of the host's known keys, which a connection asks for first."""
-    plain = [entry for entry in entries if not entry.marker]
+    unmarked = [entry for entry in entries if not entry.marker]
     names = [host for host in (name, _without_port(name)) if host]
-    return tuple(dict.fromkeys(entry.key.kind for host in names for entry in plain if entry.covers(host)))
+    return tuple(dict.fromkeys(entry.key.kind for host in names for entry in unmarked if entry.covers(host)))
 
 
 def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
@@ -194,7 +199,7 @@ def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
             remedy=f"fix {file}, or remove it from ~/.ssh/config",
         ) from err
     if revoked:
-        raise HostKeyChanged(f"the host key of {alias} is revoked in {file}: {key}", remedy=_REVOKED)
+        raise HostKeyChanged(f"the host key of {alias} is revoked in {file}: {key}", remedy=_REVOKED_HINT)
 
 
 def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKey, problem: str = "") -> None:
@@ -203,28 +208,35 @@ def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKe
     The operator calls the host `alias`, known_hosts files call it `name`. `problem` says why `hosts trust` could not
     store the key; "" if it could.
     """
-    verdict, reasons = judge(entries, name, key)
+    verdict, reasons = evaluate_key(entries, name, key)
     if verdict is HostKeyVerdict.KNOWN:
         return
-    places = ", ".join(entry.where for entry in reasons)
+    locations = ", ".join(entry.where for entry in reasons)
     host = alias if alias.lower() == name else f"{alias} ({name})"
     if verdict is HostKeyVerdict.REVOKED:
-        raise HostKeyChanged(f"the host key of {host} is revoked in {places}: {key}", remedy=_REVOKED)
-    family = "rsa" if "rsa" in key.kind else "ecdsa" if key.kind.startswith("ecdsa") else key.kind.removeprefix("ssh-")
+        raise HostKeyChanged(f"the host key of {host} is revoked in {locations}: {key}", remedy=_REVOKED_HINT)
+    family = _key_family(key)
     compare = f"verify the key on the host's console with `ssh-keygen -lf /etc/ssh/ssh_host_{family}_key.pub`"
     if verdict is HostKeyVerdict.CHANGED:
         known = ", ".join(str(entry.key) for entry in reasons)
         replace_key = suggest.orchestrator("hosts trust", alias, *accept_flag("HostKeyChanged").split())
         raise HostKeyChanged(
-            f"the host key of {host} has changed: it is now {key}, but {places} has {known}",
+            f"the host key of {host} has changed: it is now {key}, but {locations} has {known}",
             remedy=f"if the host was reinstalled, {compare}\nif it matches, run: {replace_key}",
         )
-    by_ca = f" ({places} trusts a CA, but host certificates are not supported)" if reasons else ""
-    first = f"{_OWN_FILE} ({problem}), then " if problem else ""
+    by_ca = f" ({locations} trusts a CA, but host certificates are not supported)" if reasons else ""
+    first = f"{_OWN_FILE_HINT} ({problem}), then " if problem else ""
     raise HostKeyUnknown(
         f"the host key of {host} is not known: {key}{by_ca}",
         remedy=f"{compare}\nif it matches, {first}run: {suggest.orchestrator('hosts trust', alias)}",
     )
+
+
+def _key_family(key: HostKey) -> str:
+    """Return the key's type as it appears in the names of sshd's key files."""
+    if "rsa" in key.kind:
+        return "rsa"
+    return "ecdsa" if key.kind.startswith("ecdsa") else key.kind.removeprefix("ssh-")
 
 
 def key_states(
@@ -232,13 +244,23 @@ def key_states(
 ) -> dict[HostKey, str]:
     """Return `known`, `new` or `changed` for each key that a host presents."""
     host = _without_port(name)
-    plain = [e for e in entries if not e.marker and (e.covers(name) or (host and e.key in keys and e.covers(host)))]
-    same = {entry.key for entry in plain} & set(keys)
+    stored: set[HostKey] = set()
+    for entry in entries:
+        matches_without_port = host and entry.key in keys and entry.covers(host)
+        if not entry.marker and (entry.covers(name) or matches_without_port):
+            stored.add(entry.key)
+    outdated_kinds = {key.kind for key in stored - set(keys)}
+    all_outdated = bool(stored) and stored.isdisjoint(keys)
     states = {}
     for key in keys:
-        replaced = [e for e in plain if e.key.kind == key.kind and e.key not in same] or (plain if not same else [])
-        states[key] = "known" if key in same else "changed" if replaced else "new"
-        if judge(entries, name, key)[0] is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
+        if key in stored:
+            states[key] = "known"
+        elif all_outdated or key.kind in outdated_kinds:
+            states[key] = "changed"
+        else:
+            states[key] = "new"
+        verdict, _ = evaluate_key(entries, name, key)
+        if verdict is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
             check_known(entries, alias, name, key)
     return states
 
@@ -253,7 +275,8 @@ def add_keys(text: str, where: str, name: str, keys: Sequence[HostKey], *, repla
     """
     lines = text.removesuffix("\n").split("\n") if text else []
     if replace:
-        lines = [kept for line in lines if (kept := _remove_name(line, where, name, keys)) is not None]
+        edited = (_remove_name(line, where, name, keys) for line in lines)
+        lines = [line for line in edited if line is not None]
     present = {entry.key for entry in parse("\n".join(lines), where) if not entry.marker and entry.covers(name)}
     new_name = hashed(name, salt) if salt else name
     lines += [f"{new_name} {key.line}" for key in keys if key not in present]
@@ -281,7 +304,8 @@ def write_problem(path: Path | None) -> str:
     """Return why keys cannot be stored in a file; "" if they can. Only regular files are replaced."""
     if path is None:
         return "UserKnownHostsFile is none"
-    real, home = Path(os.path.realpath(path)), Path(os.path.realpath(Path.home()))
+    real = Path(os.path.realpath(path))
+    home = Path(os.path.realpath(Path.home()))
     directory = Path(os.path.realpath(path.parent))
     existing = next(p for p in (real, *real.parents) if os.path.exists(p))  # noqa: PTH110  raises nothing
     writable = existing.parent if existing == real else existing
@@ -299,7 +323,7 @@ def write_problem(path: Path | None) -> str:
 def check_writable(alias: str, path: Path | None) -> Path:
     """Return the file for new keys of a host."""
     if path is None or write_problem(path):
-        raise BadUsage(f"{alias}: {write_problem(path)}", remedy=_OWN_FILE)
+        raise BadUsage(f"{alias}: {write_problem(path)}", remedy=_OWN_FILE_HINT)
     return path
 
 
@@ -318,6 +342,6 @@ def trust(path: Path, name: str, keys: Sequence[HostKey], *, replace: bool, hash
         if after != before:
             replace_file(real, after.encode(errors="surrogateescape"), mode)
     except OSError as err:  # for example if the file itself is mounted into a container
-        raise BadUsage(f"{name}: cannot store keys in {path}: {err.strerror}", remedy=_OWN_FILE) from err
+        raise BadUsage(f"{name}: cannot store keys in {path}: {err.strerror}", remedy=_OWN_FILE_HINT) from err
     finally:
         os.close(lock)

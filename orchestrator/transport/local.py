@@ -32,8 +32,8 @@ class LocalTransport(ProcessTransport):
 
 def login_transport() -> LocalTransport:
     """Return a transport with the environment of a login, without this process's KUBECONFIG and credentials."""
-    kept = {k: v for k, v in os.environ.items() if k in _LOGIN_VARIABLES or k.lower().endswith("_proxy")}
-    return LocalTransport({**kept, "PATH": _PATH})
+    variables = {k: v for k, v in os.environ.items() if k in _LOGIN_VARIABLES or k.lower().endswith("_proxy")}
+    return LocalTransport({**variables, "PATH": _PATH})
 
 
 def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:

@@ -14,7 +14,8 @@ MINIKUBE = "minikube.k8s.io/name"
 ADDRESSES = ("InternalIP", "ExternalIP", "Hostname")
 
 #: Stored provider IDs of hosts that have none from Kubernetes.
-_SSH, _MINIKUBE = "ssh://", "minikube://"
+_SSH = "ssh://"
+_MINIKUBE = "minikube://"
 _DESTINATION = re.compile(r"(?:ssh://)?(?:(?P<user>.+)@)?(?P<host>\[[^\]]+\]|[^:/@]+)(?::(?P<port>\d+))?/?")
 
 
@@ -77,7 +78,8 @@ def parse_destination(text: str) -> SshLocation | None:
 
 def format_destination(host: str, port: int) -> str:
     """Return `host[:port]` for `parse_destination`."""
-    return f"{f'[{host}]' if ':' in host else host}:{port}" if port else host
+    bracketed = f"[{host}]" if ":" in host else host
+    return f"{bracketed}:{port}" if port else host
 
 
 def node_at_destination(name: str, destination: str, address: str = "") -> Node:
@@ -137,4 +139,6 @@ def network_address(node: Node) -> str:
 
 
 def _addresses(node: Node) -> tuple[str, ...]:
-    return next((addresses for kind in ADDRESSES if (addresses := node.addresses_of(kind))), ())
+    """Return the node's addresses of the most preferred type that it has."""
+    by_preference = (node.addresses_of(kind) for kind in ADDRESSES)
+    return next(filter(None, by_preference), ())

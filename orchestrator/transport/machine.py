@@ -37,7 +37,7 @@ CHUNK_BYTES = 1 << 18
 SUDO_S = 20.0
 #: Timeout of the command that shows whether the host is up.
 UP_S = 10.0
-#: In the error if something other than an SSH server responds, or one that hangs.
+#: The error text if something other than an SSH server responds, or one that hangs.
 NO_GREETING = "no SSH banner received"
 #: Attempts to copy a file that keeps changing.
 COPIES = 3
@@ -111,30 +111,30 @@ class Machine:
         stdout_to: Path | None = None,
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
-        how = self.sudo() if sudo and self.uses_sudo else Sudo.NONE
-        before = commands.password_lines(self._password()) if how is Sudo.PASSWORD else b""
+        sudo_mode = self.sudo() if sudo and self.uses_sudo else Sudo.NONE
+        stdin_prefix = commands.password_lines(self._password()) if sudo_mode is Sudo.PASSWORD else b""
         mark = uuid.uuid4().hex
         command = commands.with_environment(argv, self.environment(self, argv) if self.environment else {})
 
         def attempt() -> Completed:
             began = self.clock.now()
             boot_id = "" if self._recognized else self.boot_id
-            words = commands.with_marks(command, timeout_s=timeout_s, mark=mark, sudo=how, boot_id=boot_id)
+            marked_argv = commands.with_marks(command, timeout_s=timeout_s, mark=mark, sudo=sudo_mode, boot_id=boot_id)
             with CommandOutput(stdout_to, on_line, marks=commands.marks(mark)) as output:
                 rc = self.transport.execute(
-                    words,
-                    stdin=_pieces(before, stdin),
+                    marked_argv,
+                    stdin=_stdin_chunks(stdin_prefix, stdin),
                     output=output,
                     deadline_s=timeout_s + commands.KILL_AFTER_S + commands.GRACE_S,
                     repeatable=repeatable,
                 )
-            if (other := commands.find_other_boot(output.noise, mark)) is not None:
+            if (other_boot_id := commands.find_other_boot(output.noise, mark)) is not None:
                 if self.recognize:  # raises OtherMachine unless it is the right host after a reboot
-                    self.recognize(replace(self, boot_id=""), other)
+                    self.recognize(replace(self, boot_id=""), other_boot_id)
                 self._recognized = True
                 return attempt()
             if not output.began:
-                raise self._not_started(output.noise, rc, how)
+                raise self._not_started(output.noise, rc, sudo_mode)
             self._recognized = True
             return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began)
 
@@ -156,10 +156,10 @@ class Machine:
             return Answer(alive=refused or not isinstance(err, HostUnreachable), text=str(err))
         return Answer(alive=True, text=f"{self.name} is up and runs commands")
 
-    def _not_started(self, message: str, rc: int, how: Sudo) -> HostError:
+    def _not_started(self, message: str, rc: int, sudo_mode: Sudo) -> HostError:
         """Return the error for a command that the login shell or sudo did not start."""
         last = message.splitlines()[-1][:256] if message else f"exit status {rc}"
-        if how is not Sudo.NONE and "sudo" in last:
+        if sudo_mode is not Sudo.NONE and "sudo" in last:
             return self._sudo_refuses(message)
         return HostLacks(
             f"{self.name}: {self._user} can log in, but cannot run commands: {last}",
@@ -187,7 +187,7 @@ class Machine:
 
     def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:
         digest = hashlib.sha256()
-        for chunk in _pieces(b"", local):
+        for chunk in _stdin_chunks(b"", local):
             digest.update(chunk)
         sha256 = digest.hexdigest()
         self._write(local, path, sha256, mode, owner, timeout_s)
@@ -211,7 +211,7 @@ class Machine:
         )
 
     def _copy(self, path: str, part: Path, timeout_s: float, *, with_hash: bool) -> str:
-        """Copy a file to `part`, and return its SHA-256 on the host, or "". Hashing at the same time saves a third."""
+        """Copy a file to `part`, and return its SHA-256 on the host, or "". Hashing in parallel is a third faster."""
         with ThreadPoolExecutor(1, "digest") as pool:
             digest = pool.submit(self._read, commands.hash_file(path), path, timeout_s) if with_hash else None
             self._read(commands.read_file(path), path, timeout_s, stdout_to=part)
@@ -284,9 +284,10 @@ class Machine:
                     return
             if self.secrets.reject(prompt, password):
                 continue
-            if prompt == self._own_sudo_prompt or not self.secrets.accepted(prompt):
+            if prompt == self._host_sudo_prompt or not self.secrets.accepted(prompt):
                 raise self._sudo_refuses(output.stderr.decode(errors="replace"))
-            self.secrets.secret(self._own_sudo_prompt)
+            # Another host accepted this password, so ask for a separate one for this host.
+            self.secrets.secret(self._host_sudo_prompt)
 
     def _sudo_refuses(self, message: str) -> HostAuthFailed:
         """Return the error for a message of sudo. The login shell may have printed something before."""
@@ -302,13 +303,15 @@ class Machine:
         return self.transport.user or "this user"
 
     @property
-    def _own_sudo_prompt(self) -> str:
+    def _host_sudo_prompt(self) -> str:
         return f"sudo password for {self._user} on {self.name}"
 
     @property
     def _sudo_prompt(self) -> str:
         """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
-        return self._own_sudo_prompt if self.secrets.asked(self._own_sudo_prompt) else f"sudo password for {self._user}"
+        return (
+            self._host_sudo_prompt if self.secrets.asked(self._host_sudo_prompt) else f"sudo password for {self._user}"
+        )
 
     def _password(self) -> str:
         if password := self.secrets.secret(self._sudo_prompt):
@@ -319,9 +322,9 @@ class Machine:
         )
 
 
-def _pieces(before: bytes, stdin: bytes | Path) -> Iterator[bytes]:
-    if before:
-        yield before
+def _stdin_chunks(stdin_prefix: bytes, stdin: bytes | Path) -> Iterator[bytes]:
+    if stdin_prefix:
+        yield stdin_prefix
     if isinstance(stdin, bytes):
         for start in range(0, len(stdin), CHUNK_BYTES):
             yield stdin[start : start + CHUNK_BYTES]

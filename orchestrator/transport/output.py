@@ -14,6 +14,9 @@ STDERR_BYTES = 1 << 20
 LINE_BYTES = 1 << 16
 #: How much is kept of the text that a login shell or sudo prints before the command's output.
 NOISE_BYTES = 1 << 12
+#: Indexes into the pairs of objects that `CommandOutput` has for its two streams.
+_STDOUT = 0
+_STDERR = 1
 
 
 class CommandOutput:
@@ -29,10 +32,10 @@ class CommandOutput:
         self._marked = (_MarkedStream(*marks), _MarkedStream(*marks)) if marks else None
         self._path = stdout_to
         self._file: IO[bytes] | None = None
-        self._begin = bytearray()
-        self._end = bytearray()
+        self._stdout_head = bytearray()
+        self._stdout_tail = bytearray()
         self._half_bytes = keep_bytes // 2 if keep_bytes is not None else None
-        self._left_out_bytes = 0
+        self._omitted_bytes = 0
         self._stderr = bytearray()
         self._lines = (_LineSplitter(on_line), _LineSplitter(on_line)) if on_line else None
         self._mutex = threading.Lock()
@@ -49,21 +52,21 @@ class CommandOutput:
             self._file.close()
 
     def out(self, chunk: bytes) -> None:
-        chunk = self._command_output(0, chunk)
+        chunk = self._command_output(_STDOUT, chunk)
         if self._file is not None:
             self._file.write(chunk)
         elif self._half_bytes is None:
-            self._begin += chunk
+            self._stdout_head += chunk
         else:
-            first = chunk[: self._half_bytes - len(self._begin)]
-            self._begin += first
-            self._end += chunk[len(first) :]
-            if len(self._end) > 2 * self._half_bytes:
-                self._left_out_bytes += len(self._end) - self._half_bytes
-                del self._end[: -self._half_bytes]
+            first = chunk[: self._half_bytes - len(self._stdout_head)]
+            self._stdout_head += first
+            self._stdout_tail += chunk[len(first) :]
+            if len(self._stdout_tail) > 2 * self._half_bytes:
+                self._omitted_bytes += len(self._stdout_tail) - self._half_bytes
+                del self._stdout_tail[: -self._half_bytes]
 
     def err(self, chunk: bytes) -> None:
-        self._stderr += self._command_output(1, chunk)
+        self._stderr += self._command_output(_STDERR, chunk)
         if len(self._stderr) > 2 * STDERR_BYTES:
             del self._stderr[:-STDERR_BYTES]
 
@@ -79,7 +82,7 @@ class CommandOutput:
     @property
     def began(self) -> bool:
         """The command was started: its first mark has arrived."""
-        return self._marked is None or self._marked[0].began
+        return self._marked is None or self._marked[_STDOUT].began
 
     @property
     def noise(self) -> str:
@@ -90,8 +93,8 @@ class CommandOutput:
     @property
     def stdout(self) -> bytes:
         """The part of stdout that is in memory, with a note about the part that is not."""
-        note = f"\n… {self._left_out_bytes} bytes …\n".encode() if self._left_out_bytes else b""
-        return bytes(self._begin) + note + bytes(self._end)
+        note = f"\n… {self._omitted_bytes} bytes …\n".encode() if self._omitted_bytes else b""
+        return bytes(self._stdout_head) + note + bytes(self._stdout_tail)
 
     @property
     def stderr(self) -> bytes:

@@ -54,9 +54,9 @@ class HostPool:
             transport,
             self.secrets,
             self.clock,
-            self.retry_timeout_s,
-            location.boot_id,
-            self.recognize,
+            retry_timeout_s=self.retry_timeout_s,
+            boot_id=location.boot_id,
+            recognize=self.recognize,
             environment=self.environment,
         )
         with self._mutex:

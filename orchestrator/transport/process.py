@@ -73,10 +73,10 @@ class ProcessTransport:
                 raise connection_lost(self._name, why, repeatable=repeatable) from err
             finally:
                 if process.poll() is None:
-                    with contextlib.suppress(
-                        ProcessLookupError, PermissionError
-                    ):  # exited, or owned by root through sudo
+                    # The process may have just exited, or belong to root through sudo.
+                    with contextlib.suppress(ProcessLookupError, PermissionError):
                         os.killpg(process.pid, signal.SIGKILL)
+            # Python reports a signal as a negative number, and shells as 128 plus its number.
             return process.returncode if process.returncode >= 0 else 128 - process.returncode
 
     def converse(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
@@ -108,8 +108,8 @@ class ContainerTransport(ProcessTransport):
     ) -> int:
         if shutil.which(self._engine, path=(os.environ if self._env is None else self._env).get("PATH")) is None:
             raise self._error(f"{self._engine} is not installed on this machine", permanent=True)
-        words = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
-        rc = super().execute(words, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
+        exec_argv = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
+        rc = super().execute(exec_argv, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
         if not output.began:
             raise self._error(output.noise or f"exit status {rc}")
         return rc
@@ -118,7 +118,7 @@ class ContainerTransport(ProcessTransport):
         """Return the error for a command that the container runtime did not start."""
         socket = _SOCKET.search(message)
         permanent |= socket is not None and not Path(socket[1]).exists()
-        permanent |= any(words in message.lower() for words in _PERMANENT)
+        permanent |= any(phrase in message.lower() for phrase in _PERMANENT)
         remedy = f"{self._engine} ps --all --filter name={self._name}"
         if permanent or "connect" in message.lower():
             remedy = f"set DOCKER_HOST to the daemon of this container (check with `{self._engine} ps`), or pass --ssh"
@@ -140,7 +140,7 @@ class _Pump:
         self._process = process
         self._quiet_s = quiet_s
         self._stdin = stdin
-        self._rest = b""
+        self._unsent = b""
         self._deadline = deadline
         self._readers: dict[IO[bytes], Callable[[bytes], None]] = {}
         self._selector = selectors.DefaultSelector()
@@ -162,7 +162,8 @@ class _Pump:
                     raise TimeoutError
                 ended = self._process.poll() is not None  # its last output is in the pipe already, and read next
                 events = self._selector.select(min(_CHECK_S, self._deadline - now))
-                if any([self._move(key.fileobj) for key, _ in events]):  # noqa: C419  move all of them
+                had_output = [self._move(key.fileobj) for key, _ in events]
+                if any(had_output):
                     last_output = time.monotonic()
                 elif ended and time.monotonic() - last_output >= self._quiet_s:
                     break
@@ -185,9 +186,9 @@ class _Pump:
 
     def _feed(self, stream: Any) -> None:
         try:
-            self._rest = self._rest or next(self._stdin, b"")
-            if self._rest:
-                self._rest = self._rest[os.write(stream.fileno(), self._rest) :]
+            self._unsent = self._unsent or next(self._stdin, b"")
+            if self._unsent:
+                self._unsent = self._unsent[os.write(stream.fileno(), self._unsent) :]
                 return
         except BlockingIOError:
             return

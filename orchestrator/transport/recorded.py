@@ -57,7 +57,8 @@ class RecordingHost:
         """Record a command that `work` runs. `work` gets the function to call with each line of output."""
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._mutex:
-            path = next(p for n in self._numbers if not (p := self._directory / f"{n:04d}.log").exists())
+            candidates = (self._directory / f"{number:04d}.log" for number in self._numbers)
+            path = next(candidate for candidate in candidates if not candidate.exists())
             file = private_file(path)
         with file:
             file.write(f"$ {format_command(argv, 1 << 20)}\n".encode())
@@ -79,14 +80,14 @@ class RecordingHost:
             return replace(done, log=str(path))
 
     def _record(
-        self, argv: Sequence[str], file: IO[bytes], path: Path, rc: int | None, took_s: float, end: str
+        self, argv: Sequence[str], file: IO[bytes], path: Path, rc: int | None, took_s: float, outcome: str
     ) -> None:
         took_s = round(took_s, 3)
-        file.write(f"# {end} after {took_s} s\n".encode())
-        words = [word if len(word) <= ARGUMENT else f"{word[: ARGUMENT - 1]}…" for word in argv]
+        file.write(f"# {outcome} after {took_s} s\n".encode())
+        short_argv = [arg if len(arg) <= ARGUMENT else f"{arg[: ARGUMENT - 1]}…" for arg in argv]
         output = str(path.relative_to(self.directory))
-        self.emit("host.command", level="debug", host=self.name, argv=words, rc=rc, took_s=took_s, output=output)
-        self.note(host=self.name, argv=words, rc=rc, took_s=took_s, output=output)
+        self.emit("host.command", level="debug", host=self.name, argv=short_argv, rc=rc, took_s=took_s, output=output)
+        self.note(host=self.name, argv=short_argv, rc=rc, took_s=took_s, output=output)
 
     def read(self, path: str, *, timeout_s: float) -> bytes:
         began = self.clock.now()

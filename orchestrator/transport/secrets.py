@@ -23,7 +23,7 @@ class Secrets:
         self._tries: Counter[str] = Counter()
         self._accepted: set[str] = set()
         self._mutex = threading.Lock()
-        self._first = threading.Lock()
+        self._first_check = threading.Lock()
 
     def __repr__(self) -> str:
         return f"Secrets({len(self._answers)})"
@@ -65,7 +65,7 @@ class Secrets:
     @contextmanager
     def checking(self, prompt: str) -> Iterator[None]:
         """Let one host at a time check an answer until one accepts it, to tell a typo from another password."""
-        with self._first if not self.accepted(prompt) else nullcontext():
+        with self._first_check if not self.accepted(prompt) else nullcontext():
             yield
 
     def reject(self, prompt: str, answer: str) -> bool:

@@ -84,11 +84,15 @@ class SettingsReader:
         """Return the settings of a host. `user` and `port` override the files, unless they are "" and 0."""
         if not HOST.fullmatch(name) or name.startswith("-"):
             raise BadUsage(f'invalid host name "{name}"', remedy="fix the name in the command, or in ~/.ssh/config")
-        given = [*(("-l", user) if user else ()), *(("-p", str(port)) if port else ())]
+        overrides: list[str] = []
+        if user:
+            overrides += ["-l", user]
+        if port:
+            overrides += ["-p", str(port)]
         try:
             with self._file_options() as files:
                 done = child_process.run(
-                    [self.program, "-T", "-vvv", "-G", *files, *given, "--", name],
+                    [self.program, "-T", "-vvv", "-G", *files, *overrides, "--", name],
                     stdin=subprocess.DEVNULL,
                     capture_output=True,
                     encoding="utf-8",
@@ -126,10 +130,10 @@ class SettingsReader:
         elif (self.user_file, self.system_file, account_home()) == (USER_FILE, SYSTEM_FILE, Path.home()):
             yield []
         else:
-            with tempfile.NamedTemporaryFile("w", prefix="ssh_config.") as both:
-                both.write(f'Include "{user_file}"\nInclude "{self.system_file.absolute()}"\n')
-                both.flush()
-                yield ["-F", both.name]
+            with tempfile.NamedTemporaryFile("w", prefix="ssh_config.") as combined:
+                combined.write(f'Include "{user_file}"\nInclude "{self.system_file.absolute()}"\n')
+                combined.flush()
+                yield ["-F", combined.name]
 
     def _read_without_ssh(self, name: str, user: str, port: int, why: str) -> SshSettings:
         import paramiko.config  # noqa: PLC0415
@@ -138,7 +142,7 @@ class SettingsReader:
             if not self._logged:
                 self.log(f"{why}: reading ~/.ssh/config with a simpler parser, which may miss some settings")
             self._logged = True
-        if not (me := local_user()):
+        if not (account := local_user()):
             raise BadUsage(
                 f"this account (uid {os.getuid()}) has no name, but ssh needs one",
                 remedy="export LOGNAME=NAME, or add the account to /etc/passwd",
@@ -157,9 +161,9 @@ class SettingsReader:
                 f"{self.user_file}: {err or type(err).__name__}", remedy="install the OpenSSH client, which can read it"
             ) from err
         values = {key: tuple(value) if isinstance(value, list) else (str(value),) for key, value in settings.items()}
-        given = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}
+        overrides = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}
         named = any(fnmatch(name, pattern) for pattern in patterns if pattern.strip("*?"))
-        return SshSettings(name, {**_DEFAULTS, "user": (me,), **values, **given}, named)
+        return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, named)
 
 
 def _is_named(messages: Sequence[str]) -> bool:
@@ -170,8 +174,12 @@ def _is_named(messages: Sequence[str]) -> bool:
             return True
         if match := _MATCH_LINE.search(line):
             for_all = any(not pattern.strip("*?") for pattern in (match["patterns"] or "").split(","))
-        if (match := _MATCHED.search(line)) and (bool(match["no"]) == bool(match["negated"])) != for_all:
-            return True
+        if match := _MATCHED.search(line):
+            pattern_matches = bool(match["no"]) == bool(match["negated"])  # ssh logs the result after negation
+            # The name is singled out if a specific pattern matches it, or if a catch-all pattern excludes it.
+            singled_out = not pattern_matches if for_all else pattern_matches
+            if singled_out:
+                return True
     return False
 
 

@@ -76,7 +76,7 @@ class ConnectionPool:
         """
         hop = route[-1]
         entries = known_hosts.load(hop.known_files)
-        transport = self._greet(route, known_hosts.kinds(entries, hop.key_name))
+        transport = self._handshake(route, known_hosts.kinds(entries, hop.key_name))
         try:
             key = _host_key(transport)
             known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
@@ -97,7 +97,7 @@ class ConnectionPool:
         keys: dict[str, HostKey] = {}
         with contextlib.suppress(paramiko.ssh_exception.IncompatiblePeer):
             for _ in _ALGORITHMS:
-                transport = self._greet(route, [kind for kind in _ALGORITHMS if kind not in keys], only=True)
+                transport = self._handshake(route, [kind for kind in _ALGORITHMS if kind not in keys], only=True)
                 key = _host_key(transport)
                 transport.close()
                 keys[key.kind] = key
@@ -109,7 +109,7 @@ class ConnectionPool:
                 transport.close()
             self._jumps.clear()
 
-    def _greet(self, route: Route, kinds: Sequence[str], *, only: bool = False) -> paramiko.Transport:
+    def _handshake(self, route: Route, kinds: Sequence[str], *, only: bool = False) -> paramiko.Transport:
         """Connect to a host at the first of its addresses that responds. Its key is not checked yet."""
         # Ask for host keys of these `kinds` first, or `only` for them. Source: sshconnect2.c, `order_hostkeyalgs`.
         hop: Hop | None = route[-1]
@@ -118,21 +118,24 @@ class ConnectionPool:
             try:
                 self._backoff.check((route, hop.address))
                 with self._backoff.counting_failures((route, hop.address)):
-                    return self._greet_at((*route[:-1], hop), kinds, only=only)
+                    return self._handshake_at((*route[:-1], hop), kinds, only=only)
             except HostUnreachable as err:
                 errors.append(err)
                 hop = hop.instead
         raise merge_errors(errors)
 
-    def _greet_at(self, route: Route, kinds: Sequence[str], *, only: bool) -> paramiko.Transport:
+    def _handshake_at(self, route: Route, kinds: Sequence[str], *, only: bool) -> paramiko.Transport:
         hop = route[-1]
         sock = self._socket(route)
         transport = _ClosingTransport(sock, default_window_size=1 << 22)
         transport.address = hop.address
         transport.banner_timeout = transport.handshake_timeout = BANNER_S
         options = transport.get_security_options()
-        options.ciphers, options.digests = _CIPHERS, _MACS
-        kinds = [kind for kind in kinds if kind in _ALGORITHMS] + ([] if only else list(_ALGORITHMS))
+        options.ciphers = _CIPHERS
+        options.digests = _MACS
+        kinds = [kind for kind in kinds if kind in _ALGORITHMS]
+        if not only:
+            kinds = [*kinds, *_ALGORITHMS]
         options.key_types = tuple(dict.fromkeys(algorithm for kind in kinds for algorithm in _ALGORITHMS[kind]))
         done = threading.Event()
         try:
@@ -265,14 +268,14 @@ class SshTransport:
         """Open a channel for the block. If the server allows no more channels, wait for another one to close."""
         # Source: sshd_config(5), MaxSessions: 10 for each connection by default. The server refuses more, and the
         # connection stays usable. A channel that was just closed may still count.
-        alone_until = min(deadline, time.monotonic() + CHANNEL_S)
+        first_channel_deadline = min(deadline, time.monotonic() + CHANNEL_S)
         with self._mutex:
             while True:
                 try:
                     channel = ssh_channel.silent_after_close(self._open_channel())
                     break
                 except paramiko.ChannelException as err:
-                    if time.monotonic() >= (deadline if self._open_channels else alone_until):
+                    if time.monotonic() >= (deadline if self._open_channels else first_channel_deadline):
                         raise _unreachable(self._host, err, "it allows no more sessions: ") from err
                     self._mutex.wait(_CHECK_S)
             self._open_channels += 1
@@ -291,15 +294,15 @@ class SshTransport:
             paramiko.ChannelException: The server allows no more channels.
         """
         while True:
-            new = self._transport is None or not self._transport.is_active()
-            if new:
+            is_new_connection = self._transport is None or not self._transport.is_active()
+            if is_new_connection:
                 self._transport = self._connections.connect(self._route)
             try:
                 return self._transport.open_session(timeout=CHANNEL_S)  # type: ignore[union-attr]
             except paramiko.ChannelException:
                 raise
             except BROKEN as err:
-                if new:
+                if is_new_connection:
                     raise _unreachable(self._host, err) from err
                 self._transport.close()  # type: ignore[union-attr]
 

@@ -139,18 +139,18 @@ class Exchange:
         """
         channel = self.channel
         channel.settimeout(_CHECK_S)
-        errors = threading.Thread(target=self._read_stderr, name="ssh-stderr", daemon=True)
-        errors.start()  # also enforces the deadline, because paramiko waits for the answer to `exec` without a limit
+        stderr_reader = threading.Thread(target=self._read_stderr, name="ssh-stderr", daemon=True)
+        stderr_reader.start()  # also enforces the deadline, because paramiko has no timeout for the answer to `exec`
         try:
             with _request(channel, lambda: self._timed_out):
                 channel.exec_command(line)
             threading.Thread(target=self._send_stdin, name="ssh-stdin", daemon=True).start()
             self._read(channel.recv, self.output.out)
             channel.status_event.wait(max(0.0, self.deadline - time.monotonic()))
-            errors.join(QUIET_S + 2 * _CHECK_S)
+            stderr_reader.join(QUIET_S + 2 * _CHECK_S)
         finally:
             channel.close()
-            errors.join(QUIET_S)
+            stderr_reader.join(QUIET_S)
         if self._timed_out:
             raise TimeoutError("the command did not exit in time")
         if channel.exit_status < 0:

@@ -34,7 +34,7 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
     """Log in with one of the user's keys."""
     refused: list[str] = []
     unusable: list[HostAuthFailed] = []
-    why = ""
+    last_error = ""
     with contextlib.closing(keyring.keys_for(hop)) as keys:
         for name, key in keys:
             if isinstance(key, HostAuthFailed):
@@ -46,11 +46,11 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
                 more_methods = transport.auth_publickey(hop.user, key)
             except paramiko.BadAuthenticationType as err:
                 raise HostAuthFailed(
-                    f"{_login(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
+                    f"{_error_prefix(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
                     remedy=f"allow keys for {hop.user}: see PubkeyAuthentication in the sshd_config of {hop.alias}",
                 ) from err
             except BROKEN as err:
-                why = str(err)
+                last_error = str(err)
                 refused.append(name)
             if "publickey" in more_methods:
                 refused.append(f"{name}, but a second key is required")
@@ -58,27 +58,27 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
                 _answer_questions(transport, hop, keyring.secrets, more_methods)
             if transport.is_authenticated():
                 return
-            if not transport.is_active() or "timeout" in why.lower():
+            if not transport.is_active() or "timeout" in last_error.lower():
                 break
-    raise _login_failed(hop, refused, unusable, why, closed=not transport.is_active())
+    raise _login_failed(hop, refused, unusable, last_error, closed=not transport.is_active())
 
 
-def _login(hop: Hop) -> str:
+def _error_prefix(hop: Hop) -> str:
     return f"{hop.alias}: cannot log in to {hop.address} as {hop.user}"
 
 
 def _login_failed(
-    hop: Hop, refused: Sequence[str], unusable: Sequence[HostAuthFailed], why: str, *, closed: bool
+    hop: Hop, refused: Sequence[str], unusable: Sequence[HostAuthFailed], last_error: str, *, closed: bool
 ) -> HostError:
     """Return the error after all keys: `refused` by the host, or `unusable` on this machine."""
     if closed and len(refused) <= 1:
         return HostUnreachable(
-            f"{hop.alias} ({hop}) closed the connection during the login: {why}",
+            f"{hop.alias} ({hop}) closed the connection during the login: {last_error}",
             remedy=f"there may be too many connections at once; check MaxStartups and the sshd log on {hop.alias}",
         )
     if unusable and not refused:
         remedies = "\n".join(dict.fromkeys(err.remedy for err in unusable))
-        return HostAuthFailed(f"{_login(hop)}: {'; '.join(map(str, unusable))}", remedy=remedies)
+        return HostAuthFailed(f"{_error_prefix(hop)}: {'; '.join(map(str, unusable))}", remedy=remedies)
     if refused:
         tried = f"tried {', '.join(refused)}"
     else:
@@ -89,13 +89,13 @@ def _login_failed(
         details.insert(0, f"it closed the connection after {len(refused)} keys: see MaxAuthTries in its sshd_config")
         remedy = f"set IdentityFile for {hop.alias} in ~/.ssh/config to its key, and IdentitiesOnly yes"
     else:
-        if why and "failed" not in why.lower():
-            details.insert(0, why)
+        if last_error and "failed" not in last_error.lower():
+            details.insert(0, last_error)
         remedy = (
             f"set User and IdentityFile for {hop.alias} in ~/.ssh/config, and check `ssh-add -l`\n"
             f"to debug: {hop.debug_command}"
         )
-    text = "; ".join([f"{_login(hop)}: no key was accepted ({tried})", *details])
+    text = "; ".join([f"{_error_prefix(hop)}: no key was accepted ({tried})", *details])
     return HostAuthFailed(text, remedy=remedy)
 
 
@@ -107,15 +107,15 @@ def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets,
         intro = "".join(f"{text}\n" for text in (title, instructions) if text.strip())
         return [secrets.code(f"{intro}{hop.alias}: {question.strip().rstrip(':')}") for question, _ in questions]
 
-    needs = f"{_login(hop)}: the key was accepted, but the host also requires {', '.join(methods)}"
+    problem = f"{_error_prefix(hop)}: the key was accepted, but the host also requires {', '.join(methods)}"
     control_master = (
         f"for a jump host, let ssh keep the connection with ControlMaster and `ProxyCommand ssh -W %h:%p {hop.alias}`"
     )
     if not {"keyboard-interactive", "password"} & set(methods):
-        raise HostAuthFailed(f"{needs}, which is not supported", remedy=control_master)
+        raise HostAuthFailed(f"{problem}, which is not supported", remedy=control_master)
     if not secrets.attended:
         raise HostAuthFailed(
-            f"{needs}, and there is no terminal to ask on",
+            f"{problem}, and there is no terminal to ask on",
             remedy=f"run this command in a terminal; or {control_master}",
         )
     transport.auth_timeout = PERSON_S
@@ -126,5 +126,5 @@ def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets,
             transport.auth_password(hop.user, secrets.code(f"{hop.alias}: password for {hop.user}"), fallback=False)
     except BROKEN as err:
         raise HostAuthFailed(
-            f"{needs}: the answer was rejected ({error_text(err)})", remedy="try again with a new code"
+            f"{problem}: the answer was rejected ({error_text(err)})", remedy="try again with a new code"
         ) from err

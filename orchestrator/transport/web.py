@@ -15,7 +15,8 @@ from orchestrator.kube.model import WebAnswer
 
 REMEDY = "check that this machine can reach the server; HTTPS_PROXY, SSL_CERT_FILE and ~/.netrc are used"
 #: The limits of `read`.
-MAX_BYTES, TIMEOUT_S = 64 << 20, 15.0
+MAX_BYTES = 64 << 20
+TIMEOUT_S = 15.0
 
 
 def read(url: str, now: float) -> WebAnswer:
@@ -45,8 +46,8 @@ def connections(url: str) -> urllib3.PoolManager:
 
         return SOCKSProxyManager(proxy)
     parts = urlsplit(proxy)
-    login = _basic(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
-    return urllib3.ProxyManager(proxies.shown(proxy), proxy_headers={"Proxy-Authorization": login} if login else {})
+    auth = _basic_auth(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
+    return urllib3.ProxyManager(proxies.shown(proxy), proxy_headers={"Proxy-Authorization": auth} if auth else {})
 
 
 def login(url: str) -> dict[str, str]:
@@ -54,13 +55,16 @@ def login(url: str) -> dict[str, str]:
     import netrc  # noqa: PLC0415  rare
 
     try:
-        found = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
+        credentials = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
     except FileNotFoundError:
         return {}
     except (OSError, netrc.NetrcParseError):  # its message may have a password
         raise BadUsage("cannot read ~/.netrc", remedy="check its syntax, and run: chmod 600 ~/.netrc") from None
-    return {"Authorization": _basic(found[0], found[2] or "")} if found else {}
+    if not credentials:
+        return {}
+    user, _account, password = credentials
+    return {"Authorization": _basic_auth(user, password or "")}
 
 
-def _basic(user: str, password: str) -> str:
+def _basic_auth(user: str, password: str) -> str:
     return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"

@@ -1,3 +1,4 @@
+# Replace a file atomically with the standard input. Exit codes: 73 the path is a directory; 74 the SHA-256 is wrong.
 . ./at_exit.sh
 path=$1 mode=$2 owner=$3 digest=$4
 set -eu; umask 077

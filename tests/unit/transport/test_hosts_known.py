@@ -15,8 +15,8 @@ from orchestrator.transport.known_hosts import (
     add_keys,
     check_known,
     covers,
+    evaluate_key,
     hashed,
-    judge,
     kinds,
     parse,
 )
@@ -89,7 +89,7 @@ def test_missing_files_have_no_entries(tmp_path):
     ],
 )
 def test_key_is_checked_against_all_matching_lines(lines, key, expected):
-    assert judge(entries(*lines), "node-1", key)[0] is expected
+    assert evaluate_key(entries(*lines), "node-1", key)[0] is expected
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_on_another_port_a_key_counts_that_is_known_for_the_host(lines, expected
     """Source: sshconnect.c, `check_host_key`: "found matching key w/out port"."""
     found = entries(*lines)
 
-    assert judge(found, "[node-1]:2222", OLD)[0] is expected
+    assert evaluate_key(found, "[node-1]:2222", OLD)[0] is expected
     if expected is HostKeyVerdict.KNOWN:
         assert kinds(found, "[node-1]:2222") == (OLD.kind,)
         assert known_hosts.key_states(found, "node-1", "[node-1]:2222", [OLD], replace=False) == {OLD: "known"}
@@ -141,7 +141,7 @@ def test_files_from_other_systems_are_read_as_ssh_reads_them(tmp_path, before, a
     path.write_bytes(f"{before}{line('node-1').rstrip()}{after}\n".encode())
     found = subprocess.run(["ssh-keygen", "-F", "node-1", "-f", path], capture_output=True, check=False)
 
-    assert judge(known_hosts.load([path]), "node-1", OLD)[0] is expected
+    assert evaluate_key(known_hosts.load([path]), "node-1", OLD)[0] is expected
     assert (found.returncode == 0) == (expected is HostKeyVerdict.KNOWN)
 
 
@@ -222,7 +222,7 @@ def test_names_can_be_hashed():
 def test_other_keys_are_removed_only_with_replace():
     text = line("node-1") + line("node-2")
 
-    assert judge(parse(changed(text, NEW), ""), "node-1", OLD)[0] is HostKeyVerdict.KNOWN
+    assert evaluate_key(parse(changed(text, NEW), ""), "node-1", OLD)[0] is HostKeyVerdict.KNOWN
     assert changed(text, NEW, replace=True) == line("node-2") + line("node-1", NEW).replace(" a comment", "")
 
 
@@ -254,7 +254,9 @@ def test_a_file_is_made_private_and_keeps_its_mode_and_its_link_later(tmp_path):
     known_hosts.trust(link, "node-1", [RSA], replace=False, hash_names=True)
     assert link.is_symlink()
     assert path.stat().st_mode & 0o777 == 0o644
-    assert [judge(known_hosts.load([link]), "node-1", key)[0] for key in (OLD, RSA)] == [HostKeyVerdict.KNOWN] * 2
+    assert [evaluate_key(known_hosts.load([link]), "node-1", key)[0] for key in (OLD, RSA)] == [
+        HostKeyVerdict.KNOWN
+    ] * 2
     assert list(path.parent.iterdir()) == [path]
 
 
