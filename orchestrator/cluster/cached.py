@@ -45,38 +45,44 @@ def load_cached_cluster(app: Connection, node: str, why: ApiUnreachable, say: Ca
     from orchestrator.cluster.facts import queries  # noqa: PLC0415  slow to import, and each command saves its nodes
     from orchestrator.cluster.facts.host import parse_api, parse_host  # noqa: PLC0415
 
-    run = _run_that_knows(node, runs_on(app.session))
-    nodes, source = saved_nodes(app.session), SAVED
+    run = _run_that_recorded(node, runs_on(app.session))
+    nodes = saved_nodes(app.session)
+    source = SAVED
     control_planes = {n.name for n in nodes if n.control_plane}
     if run and node not in {n.name for n in nodes}:
-        nodes, source, control_planes = nodes_of_run(run), run.run, set(run.plan.control_planes)
+        nodes = nodes_of_run(run)
+        source = run.run
+        control_planes = set(run.plan.control_planes)
     if control_planes != {node}:
-        why.add_note(_why_not_alone(node, {n.name for n in nodes}, control_planes))
+        why.add_note(_why_not_only_control_plane(node, {n.name for n in nodes}, control_planes))
         raise why
-    if busy := runs.active_run(app.session.server):
-        raise Locked(f"run {busy} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
+    if active_run := runs.active_run(app.session.server):
+        raise Locked(f"run {active_run} is in progress on that cluster", remedy="stop it with Ctrl-C, then try again")
     if run:
         use_ssh_like(app, run)
     app.session.answered = True  # so that an API server that comes back gets its time to start
     app.machines.add_nodes([n for n in nodes if n.addresses])
-    if parse_api(app.reader.ask(node, queries.API, "0"))[1]:
+    _, served_version = parse_api(app.reader.ask(node, queries.API, "0"))
+    if served_version:
         why.add_note(f"the API server responds on {node} itself; check the network path to {app.session.server}")
         raise why
     say(f"the API is down ({why}); using the nodes from {source}: {', '.join(n.name for n in nodes)}")
     say("no node will be drained, cordoned or uncordoned")
 
-    def kubelet_version(one: Node) -> str:
-        host = parse_host(one.name, app.reader.ask(one.name, queries.LOOK))
+    def kubelet_version(other_node: Node) -> str:
+        host = parse_host(other_node.name, app.reader.ask(other_node.name, queries.LOOK))
         return str(max((v for v in (host.running, host.kubelet) if v), default=""))
 
     answers = attempt_all([n for n in nodes if n.name != node], kubelet_version)
-    seen = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
+    reachable = [replace(a.item, kubelet_version=a.value) for a in answers if a.value is not None]
     unseen = tuple(a.item.name for a in answers if a.error)
     control_plane = next(n for n in nodes if n.name == node)
-    return CachedCluster((control_plane, *seen), unseen, source, over=run is None or not _in_progress(app, run, node))
+    return CachedCluster(
+        (control_plane, *reachable), unseen, source, over=run is None or not _in_progress(app, run, node)
+    )
 
 
-def _run_that_knows(node: str, among: Iterable[Contents]) -> Contents | None:
+def _run_that_recorded(node: str, among: Iterable[Contents]) -> Contents | None:
     """Return the first run that recorded all nodes of its cluster, including this one."""
     complete = (run for run in among if run_kind(run.plan.kind).knows_all_nodes)
     return next((run for run in complete if node in run.meta.get(runs.HOSTS, {})), None)
@@ -88,16 +94,18 @@ def _in_progress(app: Connection, run: Contents, node: str) -> bool:
     return begun and not run.ended and app.clock.wall() - run.started < RECENT_S
 
 
-def _why_not_alone(node: str, nodes: Collection[str], control_planes: Collection[str]) -> str:
+def _why_not_only_control_plane(node: str, nodes: Collection[str], control_planes: Collection[str]) -> str:
     """Explain why `node` is not known to be the only control plane node."""
     if node in control_planes:
         others = ", ".join(sorted(set(control_planes) - {node}))
         return f"there are other control plane nodes: {others}; find out why their API servers are down"
     if node in nodes:
         return f"{node} is not a control plane node; those are: {', '.join(sorted(control_planes))}"
-    other = _run_that_knows(node, runs.journals())
+    other = _run_that_recorded(node, runs.journals())
     if other is None:
         manual = suggest.orchestrator("help rollback")
         return f"this machine has no saved address for {node}; to roll back manually, see: {manual}"
-    way = reaching(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")
-    return f"run {other.run} used {node} in the cluster at {other.meta.get('server')}; to use that cluster, {way}"
+    instruction = reaching(other.meta.get("kubeconfig") or (), other.meta.get("context") or "")
+    return (
+        f"run {other.run} used {node} in the cluster at {other.meta.get('server')}; to use that cluster, {instruction}"
+    )

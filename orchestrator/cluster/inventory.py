@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from orchestrator.kube.session import Session
 
 SAVED = "the saved node list"
-CONTROL_PLANE, WORKER = "control-plane", "worker"
+CONTROL_PLANE = "control-plane"
+WORKER = "worker"
 _OTHER_HOSTS = ".hosts"
 
 
@@ -102,7 +103,8 @@ def node_at(name: str, host: str, provider_id: str = "", *, control_plane: bool)
 
 def is_of_cluster(run: Contents, session: Session) -> bool:
     """Return whether a run belongs to this cluster, not to an earlier one at its URL. Old runs have only the URL."""
-    run_ca, session_ca = run.meta.get(runs.CA_SHA256), session.ca_sha256
+    run_ca = run.meta.get(runs.CA_SHA256)
+    session_ca = session.ca_sha256
     same_ca = not run_ca or not session_ca or run_ca == session_ca
     return run.meta.get("server") == session.server and same_ca
 
@@ -117,7 +119,10 @@ def runs_on(session: Session) -> Iterator[Contents]:
 def nodes_of_run(run: Contents) -> tuple[Node, ...]:
     """Return the nodes that a run recorded."""
     control_planes = run.plan.control_planes
-    return tuple(node_at(name, *at, control_plane=name in control_planes) for name, at in run.meta[runs.HOSTS].items())
+    return tuple(
+        node_at(name, *address_and_provider, control_plane=name in control_planes)
+        for name, address_and_provider in run.meta[runs.HOSTS].items()
+    )
 
 
 def nodes_of_runs(session: Session) -> dict[str, Node]:

@@ -17,27 +17,27 @@ class Layouts:
     """The layouts of the hosts that one process has used. Thread-safe."""
 
     def __init__(self) -> None:
-        self._known: dict[Host, HostLayout] = {}
-        self._reading: dict[Host, threading.Lock] = {}
+        self._layouts: dict[Host, HostLayout] = {}
+        self._host_locks: dict[Host, threading.Lock] = {}
         self._mutex = threading.Lock()
 
     def of(self, host: Host) -> HostLayout:
         """Return the layout of a host. Only the first call asks the host."""
         with self._mutex:
-            one_at_a_time = self._reading.setdefault(host, threading.Lock())
-        with one_at_a_time:
-            if host not in self._known:
-                self._known[host] = parse_layout(ask_privately(host, LAYOUT))
-            return self._known[host]
+            host_lock = self._host_locks.setdefault(host, threading.Lock())
+        with host_lock:
+            if host not in self._layouts:
+                self._layouts[host] = parse_layout(ask_privately(host, LAYOUT))
+            return self._layouts[host]
 
     def environment(self, host: Host, argv: Sequence[str]) -> Mapping[str, str]:
         """Return the variables for a command whose script includes `layout.sh` or one of the `*_values.sh`."""
-        layout = self.of(host).environment() if any(MARK in word for word in argv) else {}
+        layout = self.of(host).environment() if any(MARK in arg for arg in argv) else {}
         # Runs and operators change manifests at any time, so they are read for each command.
         return layout | script_environment(argv, partial(ask_privately, host))
 
 
-def ask_privately(host: Host, query: Query, *words: str) -> str:
+def ask_privately(host: Host, query: Query, *args: str) -> str:
     """Run a query whose answer is neither recorded nor cached."""
-    done = host.run(command_line(query.script, words), timeout_s=query.timeout_s, repeatable=True, private=True)
+    done = host.run(command_line(query.script, args), timeout_s=query.timeout_s, repeatable=True, private=True)
     return check_result(host, done).stdout.decode(errors="replace")

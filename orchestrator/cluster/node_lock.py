@@ -20,12 +20,13 @@ from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiUnreachable, HostError, Locked
 from orchestrator.shell import command_line, script
 
-#: For one command, like a request to an API server.
+#: The timeout of each operation on the lock file.
 TIMEOUT_S = 4.0
-#: Between two reads of a watch.
+#: How often a watch reads the lock file.
 POLL_S = 1.0
 #: Exit codes of the script.
-_CONFLICT, _MISSING = 41, 44
+_CONFLICT = 41
+_MISSING = 44
 
 #: Source: flock(1): only the process that has locked a second file compares and writes. That lock is released when the
 #: process exits.
@@ -56,13 +57,13 @@ class NodeLock:
     def create(self, record: LeaseRecord) -> LeaseRecord:
         """Create the record, and return the stored version. Raise ApiConflict if there is a record."""
         stored = replace(record, uid=secrets.token_hex(8), resource_version=secrets.token_hex(8))
-        self._run("create", "", _text(stored))
+        self._run("create", "", _file_content(stored))
         return stored
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Replace the record if it was not changed since `record` was read, and return the stored version."""
         stored = replace(record, resource_version=secrets.token_hex(8))
-        self._run("replace", _version(record), _text(stored))
+        self._run("replace", _version(record), _file_content(stored))
         return stored
 
     def delete(self, record: LeaseRecord) -> None:
@@ -71,8 +72,9 @@ class NodeLock:
 
     def watch(self, since: LeaseRecord, timeout_s: float) -> Iterator[LeaseRecord | None]:
         """Yield the changes of the record for `timeout_s`. Yield None if the record was deleted."""
-        end, last = self._clock.now() + timeout_s, since
-        while self._clock.now() < end:
+        deadline = self._clock.now() + timeout_s
+        last = since
+        while self._clock.now() < deadline:
             record = self.read()
             if record is None:
                 yield None
@@ -83,8 +85,10 @@ class NodeLock:
             self._clock.sleep(POLL_S)
 
     def _run(self, action: str, version: str, text: str) -> str:
-        words = [action, version, text, *([self._directory] if self._directory else [])]
-        argv = command_line(_SCRIPT, words)
+        args = [action, version, text]
+        if self._directory:
+            args.append(self._directory)
+        argv = command_line(_SCRIPT, args)
         try:
             done = self._host.run(argv, timeout_s=TIMEOUT_S, repeatable=action == "read")
         except HostError as err:
@@ -148,5 +152,5 @@ def _version(record: LeaseRecord) -> str:
     return f"{record.uid}/{record.resource_version}"
 
 
-def _text(record: LeaseRecord) -> str:
+def _file_content(record: LeaseRecord) -> str:
     return f"{_version(record)}\n{msgspec.json.encode(record).decode()}"

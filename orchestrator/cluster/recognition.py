@@ -28,29 +28,35 @@ def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: 
     answer = host.run(ASK_IDENTITY, timeout_s=ASK_S, sudo=False, repeatable=True).text
     name, _, digests = answer.partition("\n")
     # A host may have files of an earlier installation, too.
-    ca_digests, expected = {line.partition(" ")[0] for line in digests.splitlines()} - {""}, session.ca_sha256
-    if name.lower() == host.name and expected in ca_digests:
+    ca_digests = {line.partition(" ")[0] for line in digests.splitlines()} - {""}
+    cluster_ca = session.ca_sha256
+    if name.lower() == host.name and cluster_ca in ca_digests:
         return  # without a request to an API server that may have gone down with this host
     try:
-        nodes, api_answers = list_nodes(), True
+        nodes = list_nodes()
+        api_answers = True
     except ApiError:
-        nodes, api_answers = saved_nodes(session), False
+        nodes = saved_nodes(session)
+        api_answers = False
     node = next((n for n in nodes if n.name == host.name), None)
     if node and node.boot_id == boot_id:
         return
-    # If one of them is unknown, the kubelet's report decides. While the API is down, only the host's name is left.
-    ours = expected in ca_digests if ca_digests and expected else not api_answers and name.lower() == host.name
-    actual = find_node(nodes, name.lower(), boot_id, ours=ours)
-    if not ours or actual not in ("", host.name):
-        unless = f"if the cluster's CA was replaced: rm {path_of(session)}"
+    if ca_digests and cluster_ca:
+        in_cluster = cluster_ca in ca_digests
+    else:
+        # The CAs cannot be compared. The hostname is enough only while the API is down and kubelets cannot report.
+        in_cluster = not api_answers and name.lower() == host.name
+    actual_node = find_node(nodes, name.lower(), boot_id, ours=in_cluster)
+    if not in_cluster or actual_node not in ("", host.name):
+        alternative_hint = f"if the cluster's CA was replaced: rm {path_of(session)}"
         if api_answers:
             check = suggest.kubectl("get node", host.name)
-            unless = f"if {host.name} has just rebooted, wait until its kubelet reports; to check: {check}"
-        raise _other_machine(host, node, actual, unless)
+            alternative_hint = f"if {host.name} has just rebooted, wait until its kubelet reports; to check: {check}"
+        raise _other_machine(host, node, actual_node, alternative_hint)
 
 
 def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> str:
-    """Return the node that has this hostname or boot ID; "" if that is unknown."""
+    """Return the node that has this hostname or boot ID; "" if unknown. `ours`: the host is in this cluster."""
     # Nodes in containers share the boot ID of their kernel, so the name comes first. Another cluster can have the same
     # names.
     if ours and any(node.name == name for node in nodes):
@@ -58,20 +64,20 @@ def find_node(nodes: Sequence[Node], name: str, boot_id: str, *, ours: bool) -> 
     return next((node.name for node in nodes if node.boot_id == boot_id), "")
 
 
-def _other_machine(host: Machine, node: Node | None, actual: str, unless: str) -> OtherMachine:
-    place = host.transport.place
-    what = f"it is {actual}" if actual else "it belongs to a different cluster, or has just rebooted"
-    address = place.removeprefix("ssh ")
+def _other_machine(host: Machine, node: Node | None, actual_node: str, alternative_hint: str) -> OtherMachine:
+    route = host.transport.place
+    what = f"it is {actual_node}" if actual_node else "it belongs to a different cluster, or has just rebooted"
+    address = route.removeprefix("ssh ")
     addresses = [a.address for a in node.addresses] if node else []
-    if place == "this machine":
+    if route == "this machine":
         remedy = "check --kubeconfig and --context"
-    elif not place.startswith("ssh "):
-        remedy = f"check which machine `{place}` reaches: see DOCKER_HOST and `docker context ls`"
+    elif not route.startswith("ssh "):
+        remedy = f"check which machine `{route}` reaches: see DOCKER_HOST and `docker context ls`"
     elif address in addresses:
         remedy = f"check which machine has {address} from here: a VPN or ProxyJump can lead to another network"
     else:
         expected = addresses[0] if addresses else "unknown"
         remedy = f"check `Host {host.name}` in ~/.ssh/config: the address of {host.name} is {expected}"
-    if not actual:
-        remedy += f"\n{unless}"
+    if not actual_node:
+        remedy += f"\n{alternative_hint}"
     return OtherMachine(f"{address} is not {host.name} of this cluster: {what}", remedy=remedy)

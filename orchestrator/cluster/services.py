@@ -56,17 +56,18 @@ def find_services(
     `nodes` are all nodes. Without `all_nodes`, only those that may run an API server or etcd are asked. Without `api`,
     the saved hosts are used instead of asking the API server.
     """
-    search, listed = _Search(app, nodes), [check_destination(text) for text in app.settings.service_hosts]
+    search = _HostSearch(app, nodes)
+    configured_hosts = [check_destination(text) for text in app.settings.service_hosts]
     known_units(app.settings.service_units)  # report a bad setting here, not as a host's failure
     addresses: tuple[str, ...] = ()
     with contextlib.suppress(ApiForbidden):
         addresses = app.reader.api_server_addresses() if api else ()
     search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
-    search.ask_others(listed)
+    search.ask_others(configured_hosts)
     # A stopped API server does not advertise its address. A host that is permanently gone must not block anything.
     saved = saved_other_hosts(app.session)
-    before = [destination_of(host) for host in saved if host.name not in search.hosts]
-    search.ask_others(before, optional=api)
+    saved_destinations = [destination_of(host) for host in saved if host.name not in search.hosts]
+    search.ask_others(saved_destinations, optional=api)
     search.ask_addresses(addresses)
     servers = ClusterServices(search.hosts).etcd_servers
     etcd_addresses = [split_url(url)[0] for url in servers if not url.startswith("unix")]
@@ -74,20 +75,22 @@ def find_services(
     hosts = {name: without_other_etcds(host, servers) for name, host in search.hosts.items()}
     # The settings file does not say which cluster it is for, and a saved host may have moved to another cluster.
     trusted = () if api else [host.name for host in saved]
-    ours = _of_cluster(hosts, addresses, app.session.ca_sha256, trusted)
-    hosts = {name: host for name, host in hosts.items() if name in ours}
-    known = {node.name: node for node in nodes} | search.places
+    members = _cluster_members(hosts, addresses, app.session.ca_sha256, trusted)
+    hosts = {name: host for name, host in hosts.items() if name in members}
+    known = {node.name: node for node in nodes} | search.non_nodes
     if api:
-        kept = [host for host in saved if host.name not in search.hosts]
-        save_other_hosts(app.session, [*(search.places[n] for n, host in hosts.items() if not host.node), *kept])
+        unreached_saved = [host for host in saved if host.name not in search.hosts]
+        save_other_hosts(
+            app.session, [*(search.non_nodes[n] for n, host in hosts.items() if not host.node), *unreached_saved]
+        )
     return ClusterServices(hosts, search.unreached, {name: known[name] for name in hosts})
 
 
-def _of_cluster(
+def _cluster_members(
     hosts: dict[str, HostServices], addresses: Sequence[str], ca_sha256: str, trusted: Sequence[str]
 ) -> set[str]:
     """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd."""
-    ours = {
+    members = {
         name
         for name, host in hosts.items()
         if host.node
@@ -96,29 +99,33 @@ def _of_cluster(
         or (ca_sha256 and host.ca_sha256 == ca_sha256)
     }
     for _ in range(2):  # the first round finds etcd, the second its peers
-        services = (hosts[name].of(ETCD) for name in ours)
-        peers = [url.partition("=")[2] for service in services if service for url in service.urls("initial-cluster")]
-        urls = {*peers, *(url for name in ours for url in hosts[name].etcd_servers)}
-        ours |= {name for name, host in hosts.items() if any(_serves(host, split_url(url)[0]) for url in urls)}
-    return ours
+        urls: set[str] = set()
+        for name in members:
+            urls.update(hosts[name].etcd_servers)
+            if etcd := hosts[name].of(ETCD):
+                urls.update(peer.partition("=")[2] for peer in etcd.urls("initial-cluster"))  # each is `NAME=URL`
+        members |= {name for name, host in hosts.items() if any(_serves(host, split_url(url)[0]) for url in urls)}
+    return members
 
 
 def _serves(host: HostServices, address: str) -> bool:
     """Return whether an address belongs to the host, or is advertised by its API server or etcd."""
-    etcd, server = host.of(ETCD), host.of(API_SERVER)
+    etcd = host.of(ETCD)
+    server = host.of(API_SERVER)
     advertised = [split_url(url)[0] for url in etcd.urls("advertise-client-urls")] if etcd else []
     advertised += server.urls("advertise-address") if server else ()
     return host.has_address(address) or (address in advertised and not is_loopback(address))
 
 
-class _Search:
-    """Asks hosts, each once."""
+class _HostSearch:
+    """Collects the services of hosts, and queries each host only once."""
 
     def __init__(self, app: Connection, nodes: Sequence[Node]) -> None:
-        self.app, self.nodes = app, nodes
+        self.app = app
+        self.nodes = nodes
         self.hosts: dict[str, HostServices] = {}
         self.unreached: dict[str, tuple[str, str]] = {}
-        self.places: dict[str, Node] = {}  # how to reach the hosts that are not nodes
+        self.non_nodes: dict[str, Node] = {}  # how to reach the hosts that are not nodes
 
     def _ask(self, name: str, *other_names: str) -> HostServices:
         units = known_units(self.app.settings.service_units, name, *other_names)
@@ -135,38 +142,55 @@ class _Search:
 
     def ask_addresses(self, addresses: Iterable[str]) -> None:
         """Ask the hosts with these addresses or names, unless they have answered."""
-        new = [a for a in addresses if a and not is_loopback(a) and not any(_serves(h, a) for h in self.hosts.values())]
-        nodes = {a: n for n in self.nodes for a in (n.name, *(each.address for each in n.addresses)) if a in new}
-        self.ask_nodes({node.name: node for node in nodes.values()}.values())
-        self.ask_others(format_destination(a, 22) if ":" in a else a for a in new if a not in nodes)
+        new = [address for address in addresses if self._is_new_address(address)]
+        node_by_address: dict[str, Node] = {}
+        for node in self.nodes:
+            node_addresses = [node.name, *(each.address for each in node.addresses)]
+            node_by_address |= {address: node for address in node_addresses if address in new}
+        unique_nodes = {node.name: node for node in node_by_address.values()}
+        self.ask_nodes(unique_nodes.values())
+        others = [address for address in new if address not in node_by_address]
+        # An IPv6 address is only a valid destination in brackets, which `format_destination` adds along with a port.
+        self.ask_others(format_destination(address, 22) if ":" in address else address for address in others)
+
+    def _is_new_address(self, address: str) -> bool:
+        if not address or is_loopback(address):
+            return False
+        return not any(_serves(host, address) for host in self.hosts.values())
 
     def ask_others(self, destinations: Iterable[str], *, optional: bool = False) -> None:
-        """Ask hosts by `[USER@]HOST[:PORT]`. Each gets its own name, unless another host has that name."""
+        """Ask hosts by `[USER@]HOST[:PORT]`. Each is named after its hostname, unless that name is taken."""
 
         def ask(destination: str) -> HostServices:
             self.app.machines.add_nodes([node_at_destination(destination, destination)])
             host = self._ask(destination)
             units = self.app.settings.service_units
-            same = known_units(units, destination) == known_units(units, destination, host.hostname)
-            return host if same else self._ask(destination, host.hostname)
+            has_same_units = known_units(units, destination) == known_units(units, destination, host.hostname)
+            return host if has_same_units else self._ask(destination, host.hostname)
 
         new = [destination for destination in dict.fromkeys(destinations) if destination not in self.unreached]
         for outcome in attempt_all(new, ask):
-            destination, host = outcome.item, outcome.value
+            destination = outcome.item
+            host = outcome.value
             if outcome.error and not optional:
                 other_name = (
                     "if SSH knows the host by another name, list that name under services.hosts; see: "
                     f"{suggest.orchestrator('help settings')}"
                 )
                 self.unreached[destination] = (str(outcome.error), f"{outcome.error.remedy}\n{other_name}".strip())
-            if host is None or any(known.machine == host.machine for known in self.hosts.values()):
-                continue
-            name = host.hostname.lower()
-            if node := next((n for n in self.nodes if n.name == name and host.has_address(n.internal_ip)), None):
-                self.ask_nodes([node])
-                continue
-            if name in ("", "localhost", *self.hosts, *(node.name for node in self.nodes)):
-                name = destination
-            self.places[name] = node_at_destination(name, destination)
-            self.app.machines.add_nodes([self.places[name]])
-            self.hosts[name] = replace(host, name=name, node=False)
+            if host is not None:
+                self._add_host(destination, host)
+
+    def _add_host(self, destination: str, host: HostServices) -> None:
+        """Record a host that responded at a destination. It may turn out to be a known host, or a node."""
+        if any(known.machine == host.machine for known in self.hosts.values()):
+            return
+        name = host.hostname.lower()
+        if node := next((n for n in self.nodes if n.name == name and host.has_address(n.internal_ip)), None):
+            self.ask_nodes([node])
+            return
+        if name in ("", "localhost", *self.hosts, *(node.name for node in self.nodes)):
+            name = destination
+        self.non_nodes[name] = node_at_destination(name, destination)
+        self.app.machines.add_nodes([self.non_nodes[name]])
+        self.hosts[name] = replace(host, name=name, node=False)

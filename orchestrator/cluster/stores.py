@@ -59,7 +59,7 @@ class Store(ReadOnlyStore, Protocol):
 
 
 class OpenStore(Protocol):
-    """The function `etcd.backup.destinations.url.open_store`."""
+    """The signature of `open_store`, which a higher layer provides."""
 
     def __call__(self, url: str, *, host: Callable[[str], Host] | None) -> Store:
         """Open the store of a URL."""

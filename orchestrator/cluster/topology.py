@@ -19,7 +19,10 @@ from orchestrator.errors import ApiError, BadUsage
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.transport.locate import node_at_destination, parse_destination
 
-API, NAMED, SAVED, SETTINGS = "the API", "--via", inventory.SAVED, "the settings"
+API = "the API"
+NAMED = "--via"
+SAVED = inventory.SAVED
+SETTINGS = "the settings"
 EARLIER_RUN = "an earlier run"
 
 
@@ -105,24 +108,24 @@ def discover_offline(
     recorded: Callable[[], RecordedHosts | None] = lambda: None,
 ) -> Topology:
     """Find the hosts without the API, whose error is `why`. The result may have no host at all."""
-    chosen = only_named(app, why, named)
+    topology = only_named(app, why, named)
     saved = tuple(_reachable(node) for node in inventory.saved_nodes(app.session))
-    if any(node.control_plane for node in saved) or chosen.other_hosts:
-        return replace(chosen, nodes=saved, source=SAVED)
+    if any(node.control_plane for node in saved) or topology.other_hosts:
+        return replace(topology, nodes=saved, source=SAVED)
     if record := recorded():
-        return replace(chosen, nodes=record.hosts, source=record.source)
+        return replace(topology, nodes=record.hosts, source=record.source)
     runs = list(inventory.runs_on(app.session))
-    with_roles = [run for run in runs if any(node.control_plane for node in inventory.nodes_of_run(run))]
-    if saved and not with_roles:
-        return replace(chosen, nodes=saved, source=SAVED)
+    runs_with_roles = [run for run in runs if any(node.control_plane for node in inventory.nodes_of_run(run))]
+    if saved and not runs_with_roles:
+        return replace(topology, nodes=saved, source=SAVED)
     if runs:
-        run = (with_roles or runs)[0]
+        run = (runs_with_roles or runs)[0]
         use_ssh_like(app, run)
-        return replace(chosen, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
+        return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
     if app.settings.service_hosts and not named:
-        found = chosen.services().places.values()
-        return replace(chosen, nodes=tuple(_as_control_plane(host) for host in found), source=SETTINGS)
-    return chosen
+        service_hosts = topology.services().places.values()
+        return replace(topology, nodes=tuple(_as_control_plane(host) for host in service_hosts), source=SETTINGS)
+    return topology
 
 
 def only_named(app: Connection, why: ApiError, named: Sequence[str]) -> Topology:
@@ -131,7 +134,7 @@ def only_named(app: Connection, why: ApiError, named: Sequence[str]) -> Topology
     app.use_offline_session(why)
     known = known_hosts(app) if named else {}  # it reads every journal
     hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in named)
-    return Topology(app, (), NAMED, why, tuple(hosts))
+    return Topology(app, nodes=(), source=NAMED, api_error=why, named=tuple(hosts))
 
 
 def only_recorded(app: Connection, why: ApiError, record: RecordedHosts) -> Topology:
@@ -167,11 +170,11 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
     """Find one host without the API, in the usual order. Return it, and where its address comes from."""
     if saved := saved_hosts(app).get(name):
         return saved, SAVED
-    of_run = inventory.nodes_of_runs(app.session).get(name)
+    from_run = inventory.nodes_of_runs(app.session).get(name)
     recorded = next((host for host in record.hosts if host.name == name), None) if record else None
-    if record and recorded and (record.certain or not of_run):
+    if record and recorded and (record.certain or not from_run):
         return recorded, record.source
-    return (of_run, EARLIER_RUN) if of_run else None
+    return (from_run, EARLIER_RUN) if from_run else None
 
 
 def _reachable(node: Node) -> Node:

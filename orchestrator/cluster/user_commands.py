@@ -1,4 +1,4 @@
-"""What every command of the user gets: a shell, the run's cluster, and a playbook's variables.
+"""The environment of hooks and other user-supplied commands: a shell, the run's cluster, and a playbook's variables.
 
 Values may be secret. They travel in the environment, on standard input or in a private file, never as arguments.
 """
@@ -29,10 +29,13 @@ MACHINE_VARIABLES = frozenset({"PATH", "HOME", "USER", "TMPDIR", "KUBECONFIG"})
 #: The program of a command, with its quotes.
 FIRST_WORD = re.compile(r"""\s*(?:'[^']*'|"[^"]*"|\\.|[^\s'"])*""")
 
+#: `$NAME`, `${NAME` or `${#NAME`.
 _REFERENCE = re.compile(r"\$(?:\{#?)?(\w+)")
+#: Text in single quotes, text in double quotes (which a shell still expands), or an escaped character.
 _QUOTED = re.compile(r"""'[^']*'|"(?P<expanded>(?:\\.|[^"\\])*)"|\\.""")
 #: Hooks of earlier releases had no shell, so their URLs may lack quotes.
 _URL_QUERY = re.compile(r"://[^\s?|&;<>$`]*\?(?:[^\s|&;<>$`]|&(?=\w))*")
+#: An operator, expansion or glob anywhere; or an assignment, subshell or builtin at the start.
 _SHELL_SYNTAX = re.compile(r"[\n|&;<>$`*?~]|^\w+=|^\(|^(?:[!.:]|cd|command|eval|exec|exit|type)(?:\s|$)")
 
 

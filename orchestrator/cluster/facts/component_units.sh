@@ -8,17 +8,18 @@
 starts() { property "$1" ExecStart | grep -q -E "path=([^ ]*/)?($2 |(ba)?sh .*bin/$2[\" ])"; }
 # The process may belong to the unit of cron, sshd or a supervisor.
 unit_of_process() (
-  found=$(sed -n 's#.*/\([^/]*\.service\)$#\1#p' "/proc/$1/cgroup" 2> /dev/null | sed 1q)
-  [ -n "$found" ] || exit 0
-  if [ "$(property "$found" MainPID)" = "$1" ] || starts "$found" "$2"; then echo "$found"; fi
+  candidate=$(sed -n 's#.*/\([^/]*\.service\)$#\1#p' "/proc/$1/cgroup" 2> /dev/null | sed 1q)
+  [ -n "$candidate" ] || exit 0
+  if [ "$(property "$candidate" MainPID)" = "$1" ] || starts "$candidate" "$2"; then echo "$candidate"; fi
 )
+# The candidates have a similar name, or mention the binary in their unit file. The shortest name comes first.
 units_of() (
-  for found in $({
+  for candidate in $({
     systemctl list-units --all --plain --no-legend "*${1#kube-}*.service"
     grep -l -s -E "^ExecStart.*$1" /etc/systemd/system/*.service /usr/local/lib/systemd/system/*.service \
       /usr/lib/systemd/system/*.service /lib/systemd/system/*.service | sed -e 's#.*/##' -e '/@\.service$/d'
   } 2> /dev/null | awk '{ print length($1), $1 }' | sort -k1,1n -k2 | uniq | cut -d' ' -f2); do
-    if starts "$found" "$1"; then echo "$found"; fi
+    if starts "$candidate" "$1"; then echo "$candidate"; fi
   done
 )
 # `unit_arguments UNIT` prints one argument per line. If the unit starts a shell, these are the words of its commands.
@@ -26,9 +27,9 @@ unit_arguments() { unit_words "$1" | sed -n 's/^arg //p' | tr -d "\"';" | tr ' '
 # Ignore a unit that is both stopped and disabled.
 server_unit() (
   for process in $(services "$1"); do unit_of_process "$process" "$1"; done | sed 1q | grep . && exit
-  for found in $(units_of "$1"); do
-    if [ "$(property "$found" ActiveState)" != inactive ] || [ -n "$(holds "$found")" ] ||
-      systemctl is-enabled --quiet -- "$found"; then echo "$found"; exit; fi
+  for candidate in $(units_of "$1"); do
+    if [ "$(property "$candidate" ActiveState)" != inactive ] || [ -n "$(holds "$candidate")" ] ||
+      systemctl is-enabled --quiet -- "$candidate"; then echo "$candidate"; exit; fi
   done
 )
 holds() { ls "/etc/systemd/system/$1.d/"orchestrator-hold-*.conf 2> /dev/null || true; }

@@ -4,7 +4,7 @@
 . ./cluster/facts/manifest_values.sh
 . ./cluster/facts/services_unit.sh
 set -u
-# `describe UNIT FLAGS` prints the binary of a service, and those of its flags that match a pattern.
+# `describe UNIT PATTERN` prints a service's flags that match the pattern. It sets `binary` and `flags` for later use.
 describe() {
   pid=$(property "$1" MainPID)
   if [ "${pid:-0}" != 0 ] && binary=$(readlink "/proc/$pid/exe" 2> /dev/null); then
@@ -22,8 +22,8 @@ ask kubelet-env-files property kubelet EnvironmentFiles
 heading flags kube-apiserver; manifest_flags kube-apiserver | cut -c 3- | body
 ask default-ca readlink -e /etc/kubernetes/pki/ca.crt
 for name in kubectl kubeadm etcdctl etcdutl; do
-  if found=$(command -v "$name"); then
-    heading on-path "$name"; echo "$found" | body
+  if binary_path=$(command -v "$name"); then
+    heading on-path "$name"; echo "$binary_path" | body
   elif [ -n "$binary" ] && [ -x "${binary%/*}/$name" ]; then
     heading next-to-kubelet "$name"; echo "${binary%/*}/$name" | body
   fi

@@ -37,7 +37,7 @@ class Trial:
 
 def configured_trial(configuration: str) -> Trial | None:
     """Return the trial in a ClusterConfiguration; None without one."""
-    server = (load_configuration(configuration) or {}).get(_SECTIONS[0])
+    server = (load_configuration(configuration) or {}).get("apiServer")
     arguments = server.get("extraArgs") if isinstance(server, dict) else None
     values = [entry.get("value") for entry in _entries(arguments) if entry.get("name") == FLAG]
     variables = server.get("extraEnvs") if isinstance(server, dict) else None
@@ -59,17 +59,18 @@ def emulated_versions(manifests: Mapping[str, Manifest]) -> dict[str, str]:
 
 def served_trial(settings: Iterable[Mapping[str, str]]) -> Trial | None:
     """Return the trial of the first API server that has one, from the flags and variables of their pods."""
-    return next(filter(None, (_trial(each.get(f"--{FLAG}", ""), each.get(SINCE, "")) for each in settings)), None)
+    trials = (_trial(server.get(f"--{FLAG}", ""), server.get(SINCE, "")) for server in settings)
+    return next(filter(None, trials), None)
 
 
 def _trial(value: str, since: str) -> Trial | None:
     version = _VALUE.search(value)
     emulated = parse(version[1]) if version else None
     try:
-        at = datetime.strptime(since, _TIME).replace(tzinfo=UTC).timestamp()
+        started_at = datetime.strptime(since, _TIME).replace(tzinfo=UTC).timestamp()
     except ValueError:
-        at = None
-    return Trial(emulated, at) if emulated else None
+        started_at = None
+    return Trial(emulated, started_at) if emulated else None
 
 
 def with_emulation(configuration: str, emulated: str, since: float | None) -> str:
@@ -78,42 +79,46 @@ def with_emulation(configuration: str, emulated: str, since: float | None) -> st
     start = datetime.fromtimestamp(since, UTC).strftime(_TIME) if emulated and since is not None else ""
     for name in _SECTIONS:
         section = loaded[name] = loaded.get(name) or {}
-        _set(section, "extraArgs", FLAG, emulated)
+        _set_entry(section, "extraArgs", FLAG, emulated)
         # Source: kubeadm.k8s.io/v1beta3 has a mapping of flags, and no variables.
         if str(loaded.get("apiVersion")).endswith("/v1beta3"):
             section["extraArgs"] = {entry["name"]: entry["value"] for entry in section.get("extraArgs", ())}
-        elif name == _SECTIONS[0]:
-            _set(section, "extraEnvs", SINCE, start)
+        elif name == "apiServer":
+            _set_entry(section, "extraEnvs", SINCE, start)
     return dump_as_kubeadm(loaded)
 
 
 def dump_as_kubeadm(document: object) -> str:
     """Write YAML as kubeadm does, so that it reads every value with the same type."""
-    return yaml.dump(document, Dumper=_AsKubeadm, allow_unicode=True, width=2**20)
+    return yaml.dump(document, Dumper=_KubeadmDumper, allow_unicode=True, width=2**20)
 
 
-def _set(section: dict[str, Any], key: str, name: str, value: str) -> None:
+def _set_entry(section: dict[str, Any], key: str, name: str, value: str) -> None:
     """Replace an entry in a list of names and values. An empty value removes the entry."""
     entries = [entry for entry in _entries(section.pop(key, None)) if entry.get("name") != name]
-    if entries := entries + ([{"name": name, "value": value}] if value else []):
+    if value:
+        entries.append({"name": name, "value": value})
+    if entries:
         section[key] = entries
 
 
 def _entries(listed: Any) -> list[dict[str, Any]]:
+    """Return `extraArgs` or `extraEnvs` as a list of names and values, even if it is v1beta3's mapping."""
     if isinstance(listed, dict):
         return [{"name": name, "value": value} for name, value in listed.items()]
     return [entry for entry in listed or () if isinstance(entry, dict)]
 
 
-class _AsKubeadm(yaml.SafeDumper):
+class _KubeadmDumper(yaml.SafeDumper):
     """Writes YAML as kubeadm does, so that finishing a trial restores the original text."""
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
     """Put double quotes around text that could be read as a number, a boolean or a time."""
     # Source: go-yaml reads YAML 1.1 more broadly than PyYAML does: `y`, `n` and `1e3` are not strings there.
-    other = re.fullmatch(r"(?i)|~|null|true|false|y|n|yes|no|on|off|[-+.]?\d[\d_.:+eTZ-]*|0[xo][\da-f]+", text)
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, '"' if other and text.count(".") < 2 else None)
+    is_ambiguous = re.fullmatch(r"(?i)|~|null|true|false|y|n|yes|no|on|off|[-+.]?\d[\d_.:+eTZ-]*|0[xo][\da-f]+", text)
+    needs_quotes = is_ambiguous and text.count(".") < 2  # versions and IP addresses are never read as numbers
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, '"' if needs_quotes else None)
 
 
-_AsKubeadm.add_representer(str, _represent_text)
+_KubeadmDumper.add_representer(str, _represent_text)

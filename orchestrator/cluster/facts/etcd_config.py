@@ -46,11 +46,11 @@ def config_flags(text: str) -> dict[str, str]:
 
 def script_values(configs: Mapping[str, str]) -> str:
     """Return the lines `SOURCE FLAG VALUE` for `etcd_config_values.sh`."""
-    lines = (
-        f"{source} {name} {value if name in _PUBLIC_FLAGS else '***'}"
-        for source, text in configs.items()
-        for name, value in config_flags(text).items()
-    )
+    lines = []
+    for source, text in configs.items():
+        for name, value in config_flags(text).items():
+            public_value = value if name in _PUBLIC_FLAGS else "***"
+            lines.append(f"{source} {name} {public_value}")
     return "\n".join(line for line in lines if line.isprintable())
 
 

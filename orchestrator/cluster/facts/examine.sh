@@ -1,3 +1,4 @@
+# Print everything that an upgrade's preflight checks need to know about this host. `host.py` parses it.
 # Runs after: cluster/facts/with_packages.sh
 . ./cluster/facts/layout.sh
 . ./cluster/facts/node.sh
@@ -9,8 +10,8 @@ for pid in $(pidof kube-proxy); do
   program=$(readlink "/proc/$pid/exe"); heading proxy "$pid"; "/proc/$pid/root$program" --version 2>/dev/null | body
 done
 data=$(manifest_value etcd data-dir)
-for place in / /var/lib/containerd /etc/kubernetes /etc/kubernetes/tmp /var/cache/apt/archives /var/cache/dnf; do
-  if [ -d "$place" ]; then heading disk "$place"; df -P -B1 "$place" | tail -n 1 | body; fi
+for directory in / /var/lib/containerd /etc/kubernetes /etc/kubernetes/tmp /var/cache/apt/archives /var/cache/dnf; do
+  if [ -d "$directory" ]; then heading disk "$directory"; df -P -B1 "$directory" | tail -n 1 | body; fi
 done
 ask sizes du -s -D -B1 "${data:-/var/lib/etcd}" /etc/kubernetes/tmp
 ask swap sh -c 'tail -n +2 /proc/swaps'
@@ -23,8 +24,8 @@ done
 for name in kubectl ctr; do command -v "$name" > /dev/null || heading lacks "$name"; done
 ask images ctr --namespace k8s.io images ls -q
 # An upgrade does not change a kubeadm that shadows the package's, or a kubelet that a unit starts from elsewhere.
-[ "$source" != files ] && found=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&
-  [ "$(readlink -f -- "$found")" != "$(readlink -f /usr/bin/kubeadm)" ] && heading stranger kubeadm "$found"
+[ "$source" != files ] && kubeadm_path=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&
+  [ "$(readlink -f -- "$kubeadm_path")" != "$(readlink -f /usr/bin/kubeadm)" ] && heading stranger kubeadm "$kubeadm_path"
 case ${exe:-/usr/bin/kubelet} in
   /usr/bin/kubelet*) ;;
   *) [ "$source" = files ] || [ ! -x /usr/bin/kubelet ] || heading stranger kubelet "${exe% (deleted)}" ;;
@@ -35,7 +36,7 @@ if [ -f /etc/kubernetes/admin.conf ]; then
     'jsonpath={range .items[*]}{.metadata.name}{" "}{.metadata.annotations.cluster\.x-k8s\.io/machine}{"\n"}{end}'
 fi
 if [ -f /etc/kubernetes/admin.conf ] || [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
-  said=$(kubeadm certs check-expiration -o json 2>/dev/null); rc=$?
-  heading certificates "$rc"; printf '%s\n' "$said" | body
+  output=$(kubeadm certs check-expiration -o json 2>/dev/null); rc=$?
+  heading certificates "$rc"; printf '%s\n' "$output" | body
   [ "$rc" = 0 ] || { heading unread; kubeadm certs check-expiration 2>&1 >/dev/null | tail -n 3 | body; }
 fi

@@ -86,16 +86,17 @@ class HostFacts:
         """The kubelet uses the API server of its own host."""
         # Source: kubeadm's feature ControlPlaneKubeletLocalMode, on since 1.33. Before, kubelets used the cluster's
         # endpoint.
-        manifest, host = self.manifests.get("kube-apiserver"), _URL_HOST.match(self.api_server)
+        manifest = self.manifests.get("kube-apiserver")
+        host = _URL_HOST.match(self.api_server)
         return manifest is not None and host is not None and host[1] == manifest.flag("advertise-address")
 
     @property
     def installed_version(self) -> Version | None:
         """The version of the running kubelet, if all installed packages of Kubernetes have this version."""
         versions = {p.version for p in self.packages.values() if p.name in packages.KUBERNETES}
-        installed = {version and replace(version, vendor="") for version in versions}
-        whole = not self.replaced and all(p.whole for p in self.packages.values())
-        return self.running if whole and installed == {self.running} else None
+        installed = {replace(version, vendor="") if version else None for version in versions}
+        fully_installed = not self.replaced and all(p.whole for p in self.packages.values())
+        return self.running if fully_installed and installed == {self.running} else None
 
     @property
     def server(self) -> Version | None:
@@ -112,12 +113,12 @@ def parse_host(node: str, answer: str) -> HostFacts:
     def text(name: str) -> str:
         return "\n".join(section.text for section in parts.get(name, ())).strip()
 
-    def pairs(name: str) -> dict[str, str]:
+    def texts_by_subject(name: str) -> dict[str, str]:
         return {section.words[0]: section.text for section in parts.get(name, ())}
 
     running = parts.get("running", [])
-    failed = any(section.words not in ((), ("0",)) for section in parts.get("certificates", ()))
-    unread = (text("unread") or kubeadm.NO_MESSAGE) if failed else ""
+    certificate_check_failed = any(section.words not in ((), ("0",)) for section in parts.get("certificates", ()))
+    certificate_error = (text("unread") or kubeadm.NO_MESSAGE) if certificate_check_failed else ""
     sizes = [line.split("\t", 1) for line in text("sizes").splitlines() if "\t" in line]
     return HostFacts(
         node,
@@ -136,8 +137,8 @@ def parse_host(node: str, answer: str) -> HostFacts:
         unfinished=text("unfinished"),
         sources=packages.parse_sources(parts),
         manifests=parse_manifests(parts.get("manifest", ())),
-        components={name: _version(version) for name, version in pairs("component").items()},
-        services=frozenset(pairs("service")),
+        components={name: _version(version) for name, version in texts_by_subject("component").items()},
+        services=frozenset(texts_by_subject("service")),
         second_manifests=tuple(" ".join(section.words) for section in parts.get("stray", ())),
         other_programs=dict(section.words for section in parts.get("stranger", ()) if len(section.words) == 2),
         machines=dict(line.split() for line in text("machines").splitlines() if len(line.split()) == 2),
@@ -146,12 +147,14 @@ def parse_host(node: str, answer: str) -> HostFacts:
         swap=bool(text("swap")),
         selinux=bool(text("selinux")),
         cgroup=cgroup_version(text("cgroup")),
-        files=pairs("file"),
+        files=texts_by_subject("file"),
         images=frozenset(text("images").split()),
         api_server=text("server"),
         job_plans=frozenset(text("left").split()),
-        certificates=kubeadm.parse_certificates(text("certificates")) if text("certificates") and not unread else (),
-        certificates_unread=unread,
+        certificates=kubeadm.parse_certificates(text("certificates"))
+        if text("certificates") and not certificate_error
+        else (),
+        certificates_unread=certificate_error,
         proxy=_version(text("proxy")),
         missing_binaries=frozenset(section.words[0] for section in parts.get("lacks", ())),
     )
@@ -172,8 +175,11 @@ def parse_clock(node: str, answer: str, between: tuple[float, float]) -> float:
 
     `between` is this machine's clock before the query and after the answer. The result is 0 for a time in between.
     """
-    at, (before, after) = _number(node, "date", sections(answer).text("clock")), between
-    return min(0.0, at - before) + max(0.0, at - after)
+    host_time = _number(node, "date", sections(answer).text("clock"))
+    before, after = between
+    behind_s = max(0.0, before - host_time)
+    ahead_s = max(0.0, host_time - after)
+    return ahead_s - behind_s
 
 
 def parse_api(answer: str) -> tuple[str, Version | None]:
@@ -185,7 +191,8 @@ def parse_api(answer: str) -> tuple[str, Version | None]:
     if causes:
         return "; ".join(causes), None
     if broken := parts.get("broken"):
-        request, error = broken[0].words[0], broken[0].text.strip()
+        request = broken[0].words[0]
+        error = broken[0].text.strip()
         # Source: role `system:public-info-viewer` lets everyone read /readyz, once the server has loaded it.
         if request == "readyz" and _FORBIDDEN.search(error):
             return "still starting (RBAC rules are not loaded yet)", None
@@ -203,13 +210,20 @@ def parse_endpoint(answer: str) -> str:
 
 def parse_static_pods(answer: str) -> tuple[str, ...]:
     """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod."""
-    # A component counts only if the pod is known for its process, and to the kubelet or the API. Versions are checked
-    # in any case.
+    # A pod is outdated if the kubelet (`wanted`) or the API (`mirror`) lists pod hashes, but not this pod's.
+    # Without hashes, only the separate check of versions applies.
     parts = sections(answer)
-    hashes = ({hash_ for s in parts.get(name, ()) for hash_ in s.text.split()} for name in ("wanted", "mirror"))
-    known = [pods for pods in hashes if pods]
-    running = [(section.words[0], section.text.strip()) for section in parts.get("pod", ())]
-    return tuple(name for name, pod in running if pod and not all(pod in pods for pods in known))
+
+    def is_missing_from(source: str, pod_hash: str) -> bool:
+        hashes = " ".join(section.text for section in parts.get(source, ())).split()
+        return bool(hashes) and pod_hash not in hashes
+
+    outdated = []
+    for section in parts.get("pod", ()):
+        pod_hash = section.text.strip()
+        if pod_hash and (is_missing_from("wanted", pod_hash) or is_missing_from("mirror", pod_hash)):
+            outdated.append(section.words[0])
+    return tuple(outdated)
 
 
 def parse_at_work(answer: str) -> tuple[str, ...]:
@@ -220,7 +234,8 @@ def parse_at_work(answer: str) -> tuple[str, ...]:
 def parse_watches(answer: str) -> int | None:
     """Return the number of watches in the answer of `queries.WATCHES`; None if it is unknown."""
     text = sections(answer).text("watches")
-    return int(float(text)) if re.fullmatch(r"\d+(\.\d+)?(e\+?\d+)?", text) and float(text) else None
+    is_number = re.fullmatch(r"\d+(\.\d+)?(e\+?\d+)?", text)  # awk prints large sums with an exponent
+    return int(float(text)) if is_number and float(text) != 0 else None
 
 
 def parse_connections(answer: str) -> dict[tuple[str, int], str]:
@@ -230,6 +245,7 @@ def parse_connections(answer: str) -> dict[tuple[str, int], str]:
 
 
 def _version(text: str) -> Version | None:
+    """Return the first version in the output of a binary's `--version`."""
     match = _SOME_VERSION.search(text)
     return parse(match[1]) if match else None
 
@@ -247,6 +263,8 @@ def _disks(node: str, parts: Sequence[Section]) -> Mapping[str, Disk]:
         fields = section.text.split(None, 5)
         if len(fields) != 6:
             raise FactUnreadable(f"{node}: df printed {section.text[:80]!r}", remedy=f"run df manually on {node}")
-        size, free = (int(_number(node, "df", fields[n])) for n in (1, 3))
-        disks[section.words[0]] = Disk(fields[5].strip(), size, free)
+        _device, size, _used, free, _percent, mount = fields
+        disks[section.words[0]] = Disk(
+            mount.strip(), size_bytes=int(_number(node, "df", size)), free_bytes=int(_number(node, "df", free))
+        )
     return disks

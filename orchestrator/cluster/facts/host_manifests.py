@@ -46,12 +46,14 @@ class HostManifests:
 
     def duplicates(self, component: str) -> tuple[Manifest, ...]:
         """Return the other files that define a component's pod. The kubelet runs only one pod of that name."""
-        own = f"{KUBELET_DIRECTORY}/{component}.yaml"
-        return tuple(each for each in self.pods if each.pod_name == component and each.path != own)
+        standard_path = f"{KUBELET_DIRECTORY}/{component}.yaml"
+        return tuple(each for each in self.pods if each.pod_name == component and each.path != standard_path)
 
     def script_values(self) -> str:
         """Return the lines `COMPONENT KEY VALUE` for `manifest_values.sh`."""
-        lines = (" ".join(words) for component in STATIC for words in self._values(component) if words[2])
+        lines: list[str] = []
+        for component in STATIC:
+            lines += [f"{subject} {key} {value}" for subject, key, value in self._values(component) if value]
         return "\n".join(line for line in lines if line.isprintable())
 
     def _values(self, component: str) -> Iterator[tuple[str, str, str]]:
@@ -69,6 +71,7 @@ class HostManifests:
         candidates = self.moved.get(component, ())
         for each in candidates:
             yield MOVED_PREFIX + component, "candidate", each.path
+        # Values from moved files are only reliable if all the candidates are identical.
         if len({each.text for each in candidates}) == 1:
             yield from ((MOVED_PREFIX + component, key, value) for key, value in _values_of(candidates[0]))
 
@@ -103,7 +106,7 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
     """Return the variables that a command needs from its host's files. `ask(query, *words)` runs a query there."""
 
     def mentions(text: str) -> bool:
-        return any(text in word for word in argv)
+        return any(text in arg for arg in argv)
 
     if etcd_config.ETCD_CONFIGS.script in argv:
         return {}

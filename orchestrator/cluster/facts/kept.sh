@@ -1,3 +1,4 @@
+# List kubeadm's backups of manifests and etcd data, then the kubeadm processes and detached commands that are running.
 . ./cluster/facts/frame.sh
 set -u
 for dir in /etc/kubernetes/tmp/kubeadm-backup-manifests-*; do
@@ -19,6 +20,7 @@ for file in /var/lib/orchestrator/*/*/started; do
   if [ ! -f "$file" ] || [ -e "$dir/rc" ]; then continue; fi
   read -r pid began boot < "$file" || continue
   [ "$boot" = "$now" ] || continue
+  # Fields 3 and 22 are the state (Z for a zombie) and the start time, which rules out a reused process ID.
   set -- $(cut -d" " -f3,22 "/proc/$pid/stat" 2> /dev/null)
   if [ "${2:-}" = "$began" ] && [ "$1" != Z ]; then heading work "${dir#/var/lib/orchestrator/}" "$pid"; fi
 done

@@ -38,7 +38,7 @@ SYSTEM_VERIFICATION = "SystemVerification"
 NO_MESSAGE = "kubeadm failed without a message"
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
-_TAGGED = re.compile(r"^\s*\[(ERROR|WARNING) (\w[\w-]*)\]: (.*)$")
+_PREFLIGHT_LINE = re.compile(r"^\s*\[(ERROR|WARNING) (\w[\w-]*)\]: (.*)$")
 _REPLACED = re.compile(
     r'^\[upgrade/staticpods\] Moving new manifest to "([^"]+)" and backing up old manifest to "([^"]+)"'
 )
@@ -72,17 +72,18 @@ def parse_kept(answer: str) -> tuple[KubeadmBackup, ...]:
         manifest = Manifest(section.words[0], section.text)
         if manifest.version:
             directories.setdefault(section.words[1], {})[manifest.name] = replace(manifest.version, vendor="")
-    data = {_moment(section.words[1]): section.words[0] for section in parts.get("data", ())}
+    data = {_creation_time(section.words[1]): section.words[0] for section in parts.get("data", ())}
 
     def data_of(directory: str) -> str:
-        """Source: kubeadm 1.36, `NewKubeStaticPodPathManagerUsingTempDirs`: both directories have their own times."""
-        month, second = _moment(directory)
-        return next((data[month, second + late] for late in range(3) if (month, second + late) in data), "")
+        """Return the etcd backup of the same kubeadm run, which is named up to two seconds later."""
+        # Source: kubeadm 1.36, `NewKubeStaticPodPathManagerUsingTempDirs`: each directory gets its own timestamp.
+        month, second = _creation_time(directory)
+        return next((data[month, second + delay_s] for delay_s in range(3) if (month, second + delay_s) in data), "")
 
     return tuple(KubeadmBackup(d, directories[d], data_of(d)) for d in sorted(directories, reverse=True))
 
 
-def _moment(directory: str) -> tuple[str, int]:
+def _creation_time(directory: str) -> tuple[str, int]:
     """Return the month and the second in the month at which kubeadm made a directory, from its name."""
     match = _TIMESTAMP.search(directory)
     if match is None:
@@ -105,8 +106,8 @@ class PreflightError:
 
 def parse_complaints(output: str) -> tuple[PreflightError, ...]:
     """Parse the failed checks in kubeadm's stdout and stderr, without duplicates, errors first."""
-    matches = (_TAGGED.match(_COLOUR.sub("", line)) for line in output.splitlines())
-    errors = dict.fromkeys(PreflightError(m[2], m[1] == "ERROR", m[3].strip()) for m in matches if m)
+    matches = (_PREFLIGHT_LINE.match(_COLOUR.sub("", line)) for line in output.splitlines())
+    errors = dict.fromkeys(PreflightError(check=m[2], fatal=m[1] == "ERROR", text=m[3].strip()) for m in matches if m)
     return tuple(sorted(errors, key=lambda c: (not c.fatal, c.check)))
 
 
@@ -118,10 +119,10 @@ def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
     checked = parts.get("preflight", [])
     if not checked:
         return (), "no response"
-    complaints = parse_complaints(checked[0].text)
-    if checked[0].words == ("0",) or any(c.fatal for c in complaints):
-        return complaints, ""
-    return complaints, parts.text("end") if "end" in parts else NO_MESSAGE
+    failed_checks = parse_complaints(checked[0].text)
+    if checked[0].words == ("0",) or any(c.fatal for c in failed_checks):
+        return failed_checks, ""
+    return failed_checks, parts.text("end") if "end" in parts else NO_MESSAGE
 
 
 def parse_wanted(answer: str) -> tuple[str, ...]:
@@ -166,7 +167,7 @@ class _WireCertificates(msgspec.Struct, rename="camel"):
 def parse_certificates(stdout: str) -> tuple[Certificate, ...]:
     """Parse the output of `kubeadm certs check-expiration -o json`, the first to expire first."""
     try:
-        read = decoder(_WireCertificates).decode(stdout.encode())
+        report = decoder(_WireCertificates).decode(stdout.encode())
     except msgspec.MsgspecError as err:
         raise FactUnreadable(
             f"cannot parse the output of `kubeadm certs check-expiration`: {err}", remedy="run it manually on that host"
@@ -176,8 +177,8 @@ def parse_certificates(stdout: str) -> tuple[Certificate, ...]:
         expires = wire.expiration_date.timestamp() if wire.expiration_date else None
         return Certificate(wire.name, expires, is_ca, wire.externally_managed, wire.missing)
 
-    certificates = [certificate(wire, is_ca=False) for wire in read.certificates]
-    certificates += [certificate(wire, is_ca=True) for wire in read.certificate_authorities]
+    certificates = [certificate(wire, is_ca=False) for wire in report.certificates]
+    certificates += [certificate(wire, is_ca=True) for wire in report.certificate_authorities]
     return tuple(sorted(certificates, key=lambda c: (math.inf if c.expires is None else c.expires, c.name)))
 
 
@@ -220,13 +221,15 @@ def cluster_name(configuration: str) -> str:
 
 def disables(configuration: str, section: str) -> bool:
     """Whether a ClusterConfiguration disables an addon: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
-    return bool(((load_configuration(configuration) or {}).get(section) or {}).get("disabled"))
+    addon = (load_configuration(configuration) or {}).get(section) or {}
+    return bool(addon.get("disabled"))
 
 
 def control_plane_endpoint(configuration: str) -> str:
     """Return the host that all nodes use to reach the API, from a ClusterConfiguration; "" if it sets none."""
     endpoint = str((load_configuration(configuration) or {}).get("controlPlaneEndpoint") or "")
-    return re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint).strip("[]")
+    without_port = re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint)  # `HOST:PORT` or `[IPV6]:PORT`, not a bare IPv6 address
+    return without_port.strip("[]")
 
 
 def data_dir(configuration: str) -> str:
@@ -258,8 +261,8 @@ class OtherData:
 
 def parse_other_data(answer: str, now: str) -> OtherData | None:
     """Parse the answer of `queries.OTHER_DATA`; None if both are one directory."""
-    found = sections(answer).get("other", [])
-    return OtherData(now, found[0].words[0], found[0].text.strip()) if found and found[0].words else None
+    others = sections(answer).get("other", [])
+    return OtherData(now, others[0].words[0], others[0].text.strip()) if others and others[0].words else None
 
 
 def keep_data(node: str, data: OtherData, configuration: str, directories: Iterable[str]) -> str:
@@ -273,7 +276,8 @@ def keep_data(node: str, data: OtherData, configuration: str, directories: Itera
                 f"  sed 's#dataDir: {data.then}$#dataDir: {data.now}#' | {suggest.kubectl('replace -f -')}"
             )
         return f"set etcd.local.dataDir to {data.now}: {suggest.kubectl('edit', *configmap)}"
-    now, then = data.now, data.then
+    now = data.now
+    then = data.then
     return (
         f"other control plane nodes use a different directory, so move the data to {then}. As root on {node}:\n"
         "cd /etc/kubernetes && mv manifests/etcd.yaml . &&\n"
@@ -292,10 +296,10 @@ def with_version(configuration: str, version: str) -> str:
 
 def with_data_dir(configuration: str, path: str) -> str:
     """Change etcd's data directory in a ClusterConfiguration. Every other line stays as it is."""
-    changed, times = re.subn(r"(?m)^( +dataDir: ).*$", lambda match: match[1] + path, configuration)
-    if times != 1 or data_dir(changed) != path:
+    changed, replacements = re.subn(r"(?m)^( +dataDir: ).*$", lambda match: match[1] + path, configuration)
+    if replacements != 1 or data_dir(changed) != path:
         raise FactUnreadable(
-            f"kubeadm's ClusterConfiguration has {times} `dataDir:` lines, expected one",
+            f"kubeadm's ClusterConfiguration has {replacements} `dataDir:` lines, expected one",
             remedy=f"set etcd.local.dataDir to {path} with "
             f"`{suggest.kubectl('edit -n kube-system configmap kubeadm-config')}`, then resume",
         )

@@ -54,8 +54,10 @@ class HostLayout:
 
 def parse_layout(answer: str) -> HostLayout:
     """Parse the answer to LAYOUT."""
-    parts, default = sections(answer), HostLayout()
-    kubelet, containerd = _flags(parts, "kubelet"), _flags(parts, "containerd")
+    parts = sections(answer)
+    default = HostLayout()
+    kubelet = _flags(parts, "kubelet")
+    containerd = _flags(parts, "containerd")
     # Source: minikube, `bootstrapper/bsutil/binaries.go`: kubectl and kubeadm are only next to the kubelet.
     off_path = _binaries(parts, "next-to-kubelet")
     binaries = off_path | _binaries(parts, "on-path")

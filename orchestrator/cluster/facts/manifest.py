@@ -29,7 +29,7 @@ _DATA_VOLUME = "etcd-data"
 class Manifest:
     """A file that defines a static pod. If the file is not valid, all its settings are empty."""
 
-    path: str  # on the host. The component's name is enough where the place does not matter
+    path: str  # on the host. The component's name is enough where the directory does not matter
     text: str
 
     @property
@@ -97,8 +97,8 @@ class Manifest:
         def expand(reference: re.Match[str]) -> str:
             return variables.get(reference[1], reference[0]) if reference[1] else "$"
 
-        words = [*_list(self.container.get("command")), *_list(self.container.get("args"))]
-        return tuple(_REFERENCE.sub(expand, str(word)) for word in words)
+        args = [*_list(self.container.get("command")), *_list(self.container.get("args"))]
+        return tuple(_REFERENCE.sub(expand, str(arg)) for arg in args)
 
     @property
     def flags(self) -> tuple[tuple[str, str], ...]:
@@ -126,21 +126,21 @@ class Manifest:
             if volume := volumes.get(str(mount.get("name"))):
                 on_host = posixpath.join(volume, str(mount.get("subPath") or ""))
                 paths[str(mount.get("mountPath")).rstrip("/")] = on_host.rstrip("/")
-        return tuple((inner, paths[inner]) for inner in sorted(paths, key=len, reverse=True))
+        return tuple((in_container, paths[in_container]) for in_container in sorted(paths, key=len, reverse=True))
 
     def host_path(self, path: str) -> str:
         """Return the path on the host of a path in the main container; "" if no `hostPath` volume contains it."""
-        for inner, outer in self.mounts:
-            if path == inner or path.startswith(f"{inner}/"):
-                return outer + path.removeprefix(inner)
+        for in_container, on_host in self.mounts:
+            if path == in_container or path.startswith(f"{in_container}/"):
+                return on_host + path.removeprefix(in_container)
         return ""
 
     @property
     def data_dir(self) -> str:
         """The directory on the host with etcd's data, which may be a symlink; "" if the manifest does not show one."""
         # Source: etcd's documentation, "Configuration options": each flag has an environment variable.
-        inner = self.flag("data-dir") or self.variables.get("ETCD_DATA_DIR")
-        path = self.host_path(inner) if inner else self.host_volumes.get(_DATA_VOLUME, "")
+        in_container = self.flag("data-dir") or self.variables.get("ETCD_DATA_DIR")
+        path = self.host_path(in_container) if in_container else self.host_volumes.get(_DATA_VOLUME, "")
         return posixpath.normpath(path) if path else ""
 
     def with_data_dir(self, path: str) -> Manifest:
@@ -159,11 +159,12 @@ class Manifest:
                 volume = next(each for each in document["spec"]["volumes"] if each["name"] == mount["name"])
                 volume["hostPath"]["path"] = path
                 mount.update(mountPath=path)
-        mention = re.compile(rf"(?<![\w/.-]){re.escape(old)}/?(?![\w/.-])")
+        # Matches the old directory as a complete path, not as a part of a longer one.
+        old_path_pattern = re.compile(rf"(?<![\w/.-]){re.escape(old)}/?(?![\w/.-])")
         for key in {"command", "args"} & container.keys():
-            container[key] = [mention.sub(lambda _: path, str(word)) for word in _list(container[key])]
+            container[key] = [old_path_pattern.sub(lambda _: path, str(arg)) for arg in _list(container[key])]
         # Keep the operator's comments and formatting if a plain replacement has exactly this result.
-        edited = Manifest(self.path, mention.sub(lambda _: path, self.text))
+        edited = Manifest(self.path, old_path_pattern.sub(lambda _: path, self.text))
         if edited.document != document:
             edited = Manifest(self.path, yaml.safe_dump(document))
         if edited.data_dir != path:
@@ -185,9 +186,9 @@ def parse_flags(words: Iterable[str]) -> tuple[tuple[str, str], ...]:
     return tuple(flags)
 
 
-def parse_manifests(found: Iterable[Section]) -> dict[str, Manifest]:
+def parse_manifests(file_sections: Iterable[Section]) -> dict[str, Manifest]:
     """Return the `.yaml` files among sections whose first word is a path, by name."""
-    manifests = (Manifest(section.words[0], section.text) for section in found)
+    manifests = (Manifest(section.words[0], section.text) for section in file_sections)
     return {manifest.name: manifest for manifest in manifests if manifest.path.endswith(".yaml")}
 
 

@@ -3,6 +3,7 @@
 # starts the binary, PATH is `-`. `unit_of PROGRAM` and `process_of PROGRAM` print a field of the first one.
 # Source: k3s, `install.sh`: the unit is `k3s`, `k3s-agent` or `k3s-NAME`. RKE2 has `rke2-server` and `rke2-agent`.
 . ./cluster/facts/processes.sh
+# awk reads a `Runs=/proc/PID BINARY` line for each process, then each unit's properties, which end with a blank line.
 node_units() {
   {
     find /proc/[0-9]*/exe -maxdepth 0 -printf 'Runs=%h %l\n'

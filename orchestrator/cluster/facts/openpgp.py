@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pysequoia import Cert
 
-_BEGIN, _END = b"-----BEGIN PGP PUBLIC KEY BLOCK-----", b"-----END PGP PUBLIC KEY BLOCK-----"
+_BEGIN = b"-----BEGIN PGP PUBLIC KEY BLOCK-----"
+_END = b"-----END PGP PUBLIC KEY BLOCK-----"
 _BLOCK = re.compile(_BEGIN + b".*?" + _END, re.DOTALL)
 #: Source: sources.list(5): the lines of a key in a stanza are indented, and an empty one is a dot.
 _STANZA_INDENT = re.compile(rb"^[ \t]+(\.(?=\r?$))?", re.MULTILINE)
@@ -35,7 +36,8 @@ class PgpKey:
 
     def merged(self, other: PgpKey) -> PgpKey:
         """Combine two copies of a key. The newest self-signature applies, and no revocation is lost."""
-        [ours], [theirs] = _certificates(self.packets), _certificates(other.packets)
+        [ours] = _certificates(self.packets)
+        [theirs] = _certificates(other.packets)
         return _key(ours.merge(theirs))
 
     def extends(self, copy: PgpKey) -> bool:
@@ -51,12 +53,16 @@ def can_read_keys() -> bool:
 
 def parse_keys(content: bytes) -> tuple[PgpKey, ...]:
     """Parse a keyring, binary or armored. It has no keys if any part of it is something else."""
+    if not content or not can_read_keys():
+        return ()
     blocks = [_STANZA_INDENT.sub(b"", block) for block in _BLOCK.findall(content)] or [content]
+    certificates = []
     try:
-        found = [each for block in blocks for each in _certificates(block)] if content and can_read_keys() else []
+        for block in blocks:
+            certificates += _certificates(block)
     except RuntimeError:
         return ()
-    return tuple(map(_key, found))
+    return tuple(map(_key, certificates))
 
 
 def is_armored(content: bytes) -> bool:
@@ -80,8 +86,10 @@ def _certificates(content: bytes) -> list[Cert]:
 
 def _key(certificate: Cert) -> PgpKey:
     try:
-        expiration, self_signed = certificate.expiration, True
+        expiration = certificate.expiration
+        self_signed = True
     except RuntimeError:  # no self-signature verifies, or all of them use SHA-1
-        expiration, self_signed = None, False
+        expiration = None
+        self_signed = False
     expires = expiration.timestamp() if expiration else math.inf
     return PgpKey(certificate.fingerprint.upper(), bytes(certificate), expires, self_signed, certificate.is_revoked)

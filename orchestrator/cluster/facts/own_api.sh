@@ -13,6 +13,7 @@ api_client() {
 # Hosts do not need kubectl. This replacement supports `get --raw PATH`, and passes the key to curl through a pipe.
 curl_api() (
   url=$(kubeconfig_value "$api_config" server) to=:::
+  # `--server` becomes curl's `--connect-to`. After the loop, `$word` is the last argument: the request's path.
   for word; do case $word in --server=*) to=::${word#*//} ;; esac; done
   case " $* " in *" get --raw "*) ;; *) echo "this host has no kubectl" >&2; exit 1 ;; esac
   # The body lists the checks of readyz that fail. Source: curl(1): `--fail-with-body` exists since 7.76.

@@ -1,7 +1,7 @@
 """Kubernetes packages on a host: those that are installed, and those that its repositories offer. Pure.
 
-Source of all formats: dpkg-query 1.21 and apt 2.6, seen on Debian 12. The scripts of other sources in `programs/` print
-the same.
+Source of all formats: dpkg-query 1.21 and apt 2.6, seen on Debian 12. The scripts for dnf and for plain binaries print
+the same formats.
 """
 
 from __future__ import annotations
@@ -126,49 +126,67 @@ def parse_offered(stdout: str, package: str = KUBERNETES[0]) -> Mapping[Version,
 def parse_available(answer: str) -> AvailablePackages:
     """Parse the answer of an `offers.sh`."""
     parts = sections(answer)
-    update, listed = parts.get("update", []), parts.get("madison", [])
+    update = parts.get("update", [])
+    listed = parts.get("madison", [])
     if not update or not listed:
         raise FactUnreadable("the host reported no package repository", remedy="update the package lists on that host")
     output = update[0].text.strip().splitlines()
-    # `apt-get update` exits with 0 even if a repository is missing. Source: apt 2.6, seen; apt 3 writes whole words.
-    errors = [line for line in output if line.startswith(_APT_FAILED) or _APT_WARNED.match(line)]
-    if update[0].words != ("0",) and not errors:
-        errors = output[-1:] or [f"updating the package lists failed with exit code {' '.join(update[0].words) or '?'}"]
-    offered = {
-        name: {replace(version, vendor=""): r for version, r in parse_offered(listed[0].text, name).items()}
-        for name in KUBERNETES
-    }
-    lacking = {
-        version: tuple(name for name in KUBERNETES if version not in offered[name])
-        for version in set().union(*offered.values())
-    }
-    complete = {version: r for version, r in offered[KUBERNETES[0]].items() if not lacking[version]}
-    error, absent = "; ".join(errors), _is_absent(output, errors)
-    asked = parts["asked"][0].words[0] if "asked" in parts else ""
-    if not error and asked and not any(minor(version) == asked for version in complete):
+    errors = _update_errors(output, exit_code=" ".join(update[0].words))
+    offered = {name: _offered_without_vendor(listed[0].text, name) for name in KUBERNETES}
+    lacking: dict[Version, tuple[str, ...]] = {}
+    for version in set().union(*offered.values()):
+        lacking[version] = tuple(name for name in KUBERNETES if version not in offered[name])
+    complete = {version: revision for version, revision in offered["kubeadm"].items() if not lacking[version]}
+    error = "; ".join(errors)
+    absent = _is_absent(output, errors)
+    requested_minor = parts["asked"][0].words[0] if "asked" in parts else ""
+    if not error and requested_minor and not any(minor(version) == requested_minor for version in complete):
         sources = parse_sources(parts)
-        error = "; ".join(f"{source.path} {_why_nothing(source, asked)}" for source in sources)
+        error = "; ".join(f"{source.path} {_why_no_packages(source, requested_minor)}" for source in sources)
         absent = bool(error) and all(source.used for source in sources)  # a disabled source may have the minor
     keyrings = {s.words[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
     published = parse_keys(base64.b64decode(parts.text("published")))
     missing = {version: names for version, names in lacking.items() if names}
-    return AvailablePackages(complete, error, absent, missing, key_expiries(keyrings, published), keyrings, published)
+    return AvailablePackages(
+        versions=complete,
+        error=error,
+        absent=absent,
+        lacking=missing,
+        keys=key_expiries(keyrings, published),
+        keyrings=keyrings,
+        published=published,
+    )
+
+
+def _update_errors(output: list[str], exit_code: str) -> list[str]:
+    """Return the errors from updating the package lists."""
+    # `apt-get update` exits with 0 even if a repository is missing. Source: apt 2.6, seen; apt 3 writes whole words.
+    errors = [line for line in output if line.startswith(_APT_FAILED) or _APT_WARNED.match(line)]
+    if exit_code != "0" and not errors:
+        return output[-1:] or [f"updating the package lists failed with exit code {exit_code or '?'}"]
+    return errors
+
+
+def _offered_without_vendor(madison: str, package: str) -> dict[Version, str]:
+    return {replace(version, vendor=""): revision for version, revision in parse_offered(madison, package).items()}
 
 
 def key_expiries(keyrings: Mapping[str, Sequence[PgpKey]], published: Sequence[PgpKey]) -> dict[str, float]:
     """Return when the repository's key expires in each file. Without the published key, any Signed-By key counts."""
-    fingerprints, expiries = {key.fingerprint for key in published}, {}
+    fingerprints = {key.fingerprint for key in published}
+    expiries = {}
     for path, keys in keyrings.items():
-        own = [key for key in keys if key.fingerprint in fingerprints] or (() if path.startswith(TRUSTED) else keys)
-        expiries[path] = max((key.expires for key in own), default=math.inf)
+        published_keys = [key for key in keys if key.fingerprint in fingerprints]
+        signed_by_keys = () if path.startswith(TRUSTED) else keys
+        expiries[path] = max((key.expires for key in published_keys or signed_by_keys), default=math.inf)
     return {path: at for path, at in expiries.items() if at < math.inf}
 
 
-def _why_nothing(source: RepositoryFile, line: str) -> str:
+def _why_no_packages(source: RepositoryFile, minor_version: str) -> str:
     if not source.used:
         return SWITCHED_OFF
     what = "has no packages" if source.minors else "names no minor version, and has no packages"
-    return f"{what} for {line}: {source.entries[0]}"
+    return f"{what} for {minor_version}: {source.entries[0]}"
 
 
 def _is_absent(output: Sequence[str], errors: Sequence[str]) -> bool:
@@ -178,5 +196,5 @@ def _is_absent(output: Sequence[str], errors: Sequence[str]) -> bool:
     # Source: librepo, `downloader.c`: "Status code: 404 for URL".
     if any(re.search(r"Status code: 40[34] ", line) for line in output):
         return True
-    trouble = any(_SERVER_TROUBLE.match(line) for line in output)
-    return bool(errors) and not trouble and all(line.startswith("Err") or _NO_RELEASE in line for line in errors)
+    server_failed = any(_SERVER_TROUBLE.match(line) for line in output)
+    return bool(errors) and not server_failed and all(line.startswith("Err") or _NO_RELEASE in line for line in errors)

@@ -43,13 +43,16 @@ def _last_message(log: str) -> str:
     """Return the last line of a log, or the error before it if only a stack trace or a usage text follows."""
     lines = _messages(log)
     entries = [line for line in lines if _ERROR.match(line) or _LOGGED.match(line)]
-    line = entries[-1] if entries and _ERROR.match(entries[-1]) else "".join(lines[-1:])
+    last_line = lines[-1] if lines else ""
+    ends_with_error = entries and _ERROR.match(entries[-1])
+    line = entries[-1] if ends_with_error else last_line
     if fields := _json_fields(line):
         line = ": ".join(str(fields[key]) for key in ("msg", "error", "err") if key in fields)
     return _quoted(log_message(line))
 
 
 def _messages(log: str) -> list[str]:
+    """Return the lines of a log without the container runtime's framing."""
     lines = (str(_json_fields(line).get("log") or _CRI_PREFIX.sub("", line)).strip() for line in log.splitlines())
     return [line for line in lines if line]
 

@@ -10,6 +10,7 @@
 # Source: kubelet, `BuildPodLogsDirectory`: `NAMESPACE_NAME_UID`; the name of a static pod ends with the node's name. A
 # process without such a directory counts as the cluster's own, so that no data is moved while its etcd runs.
 . ./cluster/facts/manifest_values.sh
+# `programs NAME` prints the IDs of all processes that run a binary of that name, even if it was replaced since.
 programs() {
   find /proc/[0-9]*/exe -maxdepth 0 '(' -lname "*/$1" -o -lname "*/$1 (deleted)" ')' 2> /dev/null |
     sed 's#.*/\([0-9]*\)/exe$#\1#' | sort -n
@@ -17,14 +18,14 @@ programs() {
 pids_of() (
   candidates=$(programs "$1")
   [ -n "$candidates" ] || exit 0
-  stated=$(manifest_value "$1" uid) others=$(manifest_values "$1" similar-pod)
+  manifest_uid=$(manifest_value "$1" uid) similar_pods=$(manifest_values "$1" similar-pod)
   for process in $candidates; do
     uid=$(sed -n -E 's#.*pod([0-9a-f]{8}[-_0-9a-f]{24,28})([./].*)?$#\1#p' "/proc/$process/cgroup" 2> /dev/null |
       sed 1q | tr _ -)
-    case $uid in "") continue ;; *-*) [ "$uid" = "$stated" ] || continue ;; esac
+    case $uid in "") continue ;; *-*) [ "$uid" = "$manifest_uid" ] || continue ;; esac
     pod=$(find /var/log/pods/ -maxdepth 1 -name "*_$uid" 2> /dev/null | sed 's#.*/##;1q')
     case $pod in "" | "kube-system_$1-"*) ;; *) continue ;; esac
-    for other in $others; do case $pod in "kube-system_$other-"*) continue 2 ;; esac; done
+    for other in $similar_pods; do case $pod in "kube-system_$other-"*) continue 2 ;; esac; done
     echo "$process"
   done
 )

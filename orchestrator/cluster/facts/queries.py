@@ -48,7 +48,7 @@ REQUESTED = define("requested", script(__file__, "requested.sh"), 30.0)
 
 #: The backups that kubeadm made on a control plane node, and the commands that are running there.
 #: Source: kubeadm 1.36 and 1.37: each upgrade moves the old manifests into a directory of its own. Before it replaces a
-#: stacked etcd, it copies the data directory of the member. `hosts.detached` describes the file `started`.
+#: stacked etcd, it copies the data directory of the member. `transport.detached` describes the file `started`.
 KEPT = define("kept", script(__file__, "kept.sh"), 30.0)
 
 #: Whether a new etcd manifest would start the member on different data. Takes the current data directory, and the new

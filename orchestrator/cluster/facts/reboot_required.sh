@@ -2,6 +2,7 @@
 . ./cluster/facts/frame.sh
 # The installed kernels; with arguments of find, only those that match.
 kernels() { find /boot/ -maxdepth 1 -name 'vmlinuz-*' ! -name '*rescue*' "$@" 2> /dev/null; }
+# The kernels that were installed since the boot.
 new_kernels() { kernels -newerct "@$(sed -n 's/^btime //p' /proc/stat)"; }
 # Small installations have only the plugin of dnf.
 needs_restarting() {

@@ -32,7 +32,7 @@ def define(name: str, script: str, timeout_s: float) -> Query:
 class Section:
     """A section of an answer."""
 
-    words: tuple[str, ...]
+    words: tuple[str, ...]  # the fields of the heading, after the section's name
     text: str  # the lines, without their first space
 
 

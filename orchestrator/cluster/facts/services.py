@@ -14,8 +14,12 @@ from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
 from orchestrator.shell import script
 
-ETCD, API_SERVER, KUBELET, PROXY = "etcd", "kube-apiserver", "kubelet", "kube-proxy"
-CONTROLLER_MANAGER, SCHEDULER = "kube-controller-manager", "kube-scheduler"
+ETCD = "etcd"
+API_SERVER = "kube-apiserver"
+KUBELET = "kubelet"
+PROXY = "kube-proxy"
+CONTROLLER_MANAGER = "kube-controller-manager"
+SCHEDULER = "kube-scheduler"
 COMPONENTS = (ETCD, API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY)
 
 #: The services of a host. Takes `COMPONENT=UNIT` for known units; after `only`, it searches for no others.
@@ -90,14 +94,14 @@ class HostServices:
 
     def of(self, component: str) -> SystemdService | None:
         """Return the service of a component. One that runs comes first, then one that starts at a boot."""
-        found = (service for service in self.services if service.component == component)
-        return min(found, key=lambda service: (not service.runs, not service.enabled), default=None)
+        candidates = (service for service in self.services if service.component == component)
+        return min(candidates, key=lambda service: (not service.runs, not service.enabled), default=None)
 
     def has_address(self, address: str) -> bool:
         """Return whether an address or a name in another host's URL refers to this host."""
-        names = (self.name.lower(), self.hostname.lower())
-        short = parse_ip(address) is None and address.lower().partition(".")[0] in (n.partition(".")[0] for n in names)
-        return not is_loopback(address) and (short or address in (*self.addresses, self.name))
+        short_names = {name.lower().partition(".")[0] for name in (self.name, self.hostname)}
+        matches_name = parse_ip(address) is None and address.lower().partition(".")[0] in short_names
+        return not is_loopback(address) and (matches_name or address in (*self.addresses, self.name))
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,10 +131,11 @@ def parse_services(name: str, answer: str) -> HostServices:
     """Parse the answer of `SERVICES`."""
     parts = sections(answer)
     static_pods = frozenset(section.words[0] for section in parts.get("manifest", ()))
-    found = (_service(section, parts) for section in parts.get("service", ()))
+    candidates = (_service(section, parts) for section in parts.get("service", ()))
     # A unit that neither runs nor starts at a boot is a leftover where kubeadm runs the component.
-    services = tuple(s for s in found if s.runs or s.component not in static_pods)
-    addresses, architecture = parts.text("addresses"), parts.text("architecture")
+    services = tuple(s for s in candidates if s.runs or s.component not in static_pods)
+    addresses = parts.text("addresses")
+    architecture = parts.text("architecture")
     host = HostServices(
         name,
         services,
@@ -148,30 +153,34 @@ def parse_services(name: str, answer: str) -> HostServices:
 
 def _service(section: Section, parts: Sections) -> SystemdService:
     component, unit = section.words
-    pairs = [line.partition("=")[::2] for line in section.text.splitlines()]
-    fact = dict(pairs).get
-    direct, pid = fact("Direct") == "yes", int(fact("Pid") or 0)
-    of_unit, of_process = _flags(parts, "unit", section.words), _flags(parts, "process", section.words)
-    variables = (value.rpartition(" (ignore_errors")[0] for key, value in pairs if key == "EnvironmentFiles")
+    properties = [line.partition("=") for line in section.text.splitlines()]
+    get_property = {key: value for key, _, value in properties}.get
+    direct = get_property("Direct") == "yes"
+    pid = int(get_property("Pid") or 0)
+    unit_flags = _flags(parts, "unit", section.words)
+    process_flags = _flags(parts, "process", section.words)
+    env_files = (value.rpartition(" (ignore_errors")[0] for key, _, value in properties if key == "EnvironmentFiles")
     return SystemdService(
         component,
         unit,
-        program=fact("Program", ""),
+        program=get_property("Program", ""),
         direct=direct,
-        installed=_version(fact("Installed", "")),
-        running=_version(fact("Running", "")),
+        installed=_version(get_property("Installed", "")),
+        running=_version(get_property("Running", "")),
         pid=pid,
-        replaced=fact("Replaced") == "yes",
-        state=f"{fact('ActiveState')} ({fact('SubState')})",
-        enabled=fact("UnitFileState") != "disabled",
-        restarts=int(fact("NRestarts") or 0),
-        user=fact("User") or "root",
-        group=fact("Group", ""),
-        directory=fact("WorkingDirectory", "").lstrip("!-"),
-        files=tuple(filter(None, (fact("FragmentPath", ""), *fact("DropInPaths", "").split(), *variables))),
-        needs_reload=fact("NeedDaemonReload") == "yes",
-        flags=of_process if pid else of_unit,
-        next_flags=of_unit if direct or not pid else of_process,
+        replaced=get_property("Replaced") == "yes",
+        state=f"{get_property('ActiveState')} ({get_property('SubState')})",
+        enabled=get_property("UnitFileState") != "disabled",
+        restarts=int(get_property("NRestarts") or 0),
+        user=get_property("User") or "root",
+        group=get_property("Group", ""),
+        directory=get_property("WorkingDirectory", "").lstrip("!-"),
+        files=tuple(
+            filter(None, (get_property("FragmentPath", ""), *get_property("DropInPaths", "").split(), *env_files))
+        ),
+        needs_reload=get_property("NeedDaemonReload") == "yes",
+        flags=process_flags if pid else unit_flags,
+        next_flags=unit_flags if direct or not pid else process_flags,
     )
 
 
@@ -226,6 +235,7 @@ def parse_unit(text: str) -> tuple[str, str, str]:
 
 def known_units(settings: Iterable[str], *names: str) -> tuple[str, ...]:
     """Return the arguments of `SERVICES` for the host with these names. Host-specific entries win."""
+    # Entries with a host sort last, so they overwrite the general ones.
     units = sorted(map(parse_unit, settings), key=lambda unit: bool(unit[0]))
     chosen = {component: unit for host, component, unit in units if host in ("", *names)}
     return tuple(f"{component}={unit}" for component, unit in chosen.items())

@@ -9,10 +9,11 @@
 . ./cluster/facts/processes.sh
 . ./cluster/facts/services_unit.sh
 set -u
-known=$*
+known_units=$*
+# `units_of COMPONENT` prints the units that may run a component. Some may be repeated, or not exist.
 units_of() {
-  for word in $known; do case $word in "$1=none") return ;; "$1="*) echo "${word#*=}"; return ;; esac; done
-  case $known in only*) return ;; esac
+  for word in $known_units; do case $word in "$1=none") return ;; "$1="*) echo "${word#*=}"; return ;; esac; done
+  case $known_units in only*) return ;; esac
   for process in $(services "$1"); do
     sed -n 's#.*/\([^/]*\.service\)$#\1#p' "/proc/$process/cgroup" 2> /dev/null | sort -u | while read -r unit; do
       [ -z "$(process_of "$1" "$unit" | grep -x "$process")" ] || echo "$unit"
@@ -35,9 +36,11 @@ process_of() (
   if starts_itself "$1" "$(program_of "$2")" || starts_itself "$1" "$(readlink "/proc/$main/exe")"; then echo "$main"; fi
 )
 compiled() { [ "$(dd if="$1" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
+# `starts_itself COMPONENT PATH` succeeds if the file is the component's binary, not a shell or a wrapper script.
 starts_itself() { case ${2##*/} in *"$1"*) compiled "$2" ;; *) false ;; esac; }
 version() { if compiled "$1"; then env -i timeout 20 "$1" --version 2> /dev/null | sed 1q; fi; }
-# `settings KIND` reads `…_words`, and prints a section with the flags and one with etcd's configuration file.
+# `settings KIND` reads the output of `unit_words` or `process_words`. It prints a section with the flags, and one with
+# etcd's configuration file. Secrets are masked in both.
 settings() {
   flags=$(flags_of "$name")
   heading "$1" "$name" "$unit"; printf '%s\n' "$flags" | without_secrets | body
@@ -68,9 +71,9 @@ for name in etcd kube-apiserver kube-controller-manager kube-scheduler kubelet k
     if ! starts_itself "$name" "$program"; then
       direct=no
       [ -e "$program" ] || direct=yes
-      named=$(property "$unit" ExecStart | grep -o -E "/[^ \"';=]*/$name( |\$)" | sed -e 's/ $//' -e 1q)
-      [ -z "$pid" ] || named=$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$//')
-      program=${named:-$program}
+      wrapped_binary=$(property "$unit" ExecStart | grep -o -E "/[^ \"';=]*/$name( |\$)" | sed -e 's/ $//' -e 1q)
+      [ -z "$pid" ] || wrapped_binary=$(readlink "/proc/$pid/exe" | sed 's/ (deleted)$//')
+      program=${wrapped_binary:-$program}
     fi
     installed=
     if starts_itself "$name" "$program"; then installed=$(version "$program"); fi

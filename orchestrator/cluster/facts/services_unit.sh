@@ -14,6 +14,8 @@ process_words() {
   tr '\n\0' ' \n' < "/proc/$1/environ" | sed 's/^/env /'
   tr '\n\0' ' \n' < "/proc/$1/cmdline" | sed -e 1d -e 's/^/arg /'
 }
+# In the awk program, `split_words` splits text at unquoted spaces, `read_file` loads an EnvironmentFile into `env`, and
+# `expand` replaces `${NAME}`. `\047` is a single quote. Parameters after a wide gap are local variables.
 unit_words() {
   systemctl show --property=Environment,EnvironmentFiles,ExecStart -- "$1" 2> /dev/null | awk '
     function split_words(text, words,   at, c, quote, n, open) {

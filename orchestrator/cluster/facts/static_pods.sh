@@ -1,3 +1,4 @@
+# Print the hashes of the static pods according to the kubelet (`wanted`), the API (`mirror`) and each process (`pod`).
 # $1 the node's name
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh

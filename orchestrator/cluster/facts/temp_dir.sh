@@ -4,8 +4,8 @@
 make_temp_dir() {
   dir=
   at_exit '[ -z "$dir" ] || rm -rf -- "$dir"'
-  for place in /var/tmp /var/lib; do
-    dir=$(mktemp -d "$place/orchestrator.XXXXXX") || continue
+  for temp_parent in /var/tmp /var/lib; do
+    dir=$(mktemp -d "$temp_parent/orchestrator.XXXXXX") || continue
     chmod 755 "$dir"; echo '#!/bin/sh' > "$dir/try"; chmod 755 "$dir/try"
     if "$dir/try" 2> /dev/null; then break; fi
     rm -rf -- "$dir"; dir=

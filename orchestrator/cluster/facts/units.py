@@ -56,9 +56,9 @@ class NodeUnits:
 def parse_units(answer: str) -> NodeUnits:
     """Parse the answer of `UNITS`."""
     parts = sections(answer)
-    units = (
-        NodeUnit(program, name, state, parse(section.text.strip().rpartition(" ")[2]))
-        for section in parts.get("unit", ())
-        for program, name, state in [section.words]
-    )
+    units = []
+    for section in parts.get("unit", ()):
+        binary, name, state = section.words
+        version = section.text.strip().rpartition(" ")[2]  # the text is like `Kubernetes v1.37.2`
+        units.append(NodeUnit(binary, name, state, parse(version)))
     return NodeUnits(tuple(units), tuple(section.words[0] for section in parts.get("stopped", ())))

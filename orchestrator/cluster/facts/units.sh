@@ -1,3 +1,4 @@
+# Print each Kubernetes service with its state and version, and RKE2's static pods that are not running.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/node_programs.sh
 set -u

@@ -1,3 +1,4 @@
+# Count the watches on pods, Services and EndpointSlices that this host's API server serves.
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh
 set -u

@@ -26,8 +26,8 @@ def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Nod
     This needs no API. A host that cannot be read shows nothing: each command has its own rules for such hosts.
     """
     answers = attempt_all(hosts, lambda host: facts.states_of_host(host, reader.ask(host, facts.STATES)))
-    of_hosts = [each for answer in answers for each in answer.value or ()]
-    return tuple(_with_run_to_resume(each) for each in facts.merge([*of_hosts, *facts.states_of_nodes(nodes)]))
+    host_states = [each for answer in answers for each in answer.value or ()]
+    return tuple(_with_run_to_resume(each) for each in facts.merge([*host_states, *facts.states_of_nodes(nodes)]))
 
 
 def refuse_unfinished(
@@ -44,17 +44,17 @@ def refuse_unfinished(
     the states in `as_findings`, under names that scripts and `--accept` use.
     """
     ignored = {*as_findings, *_ignored_states()}
-    found = [each for each in read_states(reader, hosts, nodes) if each.state not in ignored]
-    if blockers := table.blocking(command, found):
-        first = table.to_resolve_first(blockers[0], found)
-        listed = [each for each in found if each in blockers or each.state is first.state]
+    states = [each for each in read_states(reader, hosts, nodes) if each.state not in ignored]
+    if blockers := table.blocking(command, states):
+        first = table.to_resolve_first(blockers[0], states)
+        listed = [each for each in states if each in blockers or each.state is first.state]
         lines = [f"`{command}` cannot run now; nothing was changed", *(f"  {each}" for each in listed)]
         raise Refused("\n".join(lines), remedy=remedy_for(listed))
 
 
-def remedy_for(found: Sequence[Unfinished]) -> str:
+def remedy_for(states: Sequence[Unfinished]) -> str:
     """Return the commands that resolve the first of these states, as an error's hint."""
-    remedies = (remedy for each in found if each.state is found[0].state for remedy in each.remedies)
+    remedies = (remedy for each in states if each.state is states[0].state for remedy in each.remedies)
     return "\n".join([*remedies, f"if that is not possible: {suggest.orchestrator('help states')}"])
 
 
@@ -66,11 +66,11 @@ def _ignored_states() -> set[UnfinishedState]:
     return {UnfinishedState(name) for name in named}
 
 
-def _with_run_to_resume(found: Unfinished) -> Unfinished:
+def _with_run_to_resume(unfinished: Unfinished) -> Unfinished:
     """Find the run that last worked on a plan. That is its undo, if one started and did not finish."""
-    if not found.run:
-        return found
+    if not unfinished.run:
+        return unfinished
     for run in runs.journals():
-        if not run.ended and any(step.read(StepParams).params.plan == found.run for step in run.plan.steps()):
-            return replace(facts.restoring(run.run), nodes=found.nodes)
-    return replace(found, text=f"{found.text}; only the user and machine that started it have its journal")
+        if not run.ended and any(step.read(StepParams).params.plan == unfinished.run for step in run.plan.steps()):
+            return replace(facts.restoring(run.run), nodes=unfinished.nodes)
+    return replace(unfinished, text=f"{unfinished.text}; only the user and machine that started it have its journal")

@@ -75,12 +75,11 @@ def restoring(run: str) -> Unfinished:
 def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool) -> Unfinished:
     """Return the state in which the kubelet may run a component from a file that kubeadm does not know."""
     if only_manifest:  # moving it away would stop the component
-        text, target = (
-            f"{path} is the manifest of {component}, under the wrong name",
-            f"{KUBELET_DIRECTORY}/{component}.yaml",
-        )
+        text = f"{path} is the manifest of {component}, under the wrong name"
+        target = f"{KUBELET_DIRECTORY}/{component}.yaml"
     else:
-        text, target = f"{path} is a second manifest of {component}, which the kubelet may run", "/etc/kubernetes/"
+        text = f"{path} is a second manifest of {component}, which the kubelet may run"
+        target = "/etc/kubernetes/"
     move = f"mv {shlex.quote(path)} {target}    # on {node}; {component} may restart"
     return Unfinished(UnfinishedState.STRAY_MANIFEST, text, (move,), (node,))
 
@@ -105,24 +104,24 @@ def states_of_host(node: str, answer: str) -> tuple[Unfinished, ...]:
     """Parse a host's answer to `STATES`."""
     parts = sections(answer)
     manifests = parse_manifests(parts.get("manifest", ())).values()
-    in_place = {manifest.name for manifest in manifests}
+    active_manifests = {manifest.name for manifest in manifests}
     plans = set(_HOLD.findall(parts.text("holds")))
     # Someone may have copied a manifest back manually. The run's copy then stops nothing.
-    plans |= {plan for plan, component in _MOVED.findall(parts.text("moved")) if component not in in_place}
-    found = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
-    found += _stray_manifests(node, parts, in_place)
+    plans |= {plan for plan, component in _MOVED.findall(parts.text("moved")) if component not in active_manifests}
+    states = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
+    states += _stray_manifests(node, parts, active_manifests)
     if "next-authorities" in parts:
-        found.append(replacing_ca())
+        states.append(replacing_ca())
     if trial := running_trial(manifests):
-        found.append(on_trial(trial))
-    return tuple(replace(each, nodes=(node,)) for each in found)
+        states.append(on_trial(trial))
+    return tuple(replace(each, nodes=(node,)) for each in states)
 
 
-def _stray_manifests(node: str, parts: Sections, in_place: set[str]) -> Iterator[Unfinished]:
+def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> Iterator[Unfinished]:
     for section in parts.get("stray", ()):
         component = section.words[0]
         for index, path in enumerate(section.text.splitlines()):
-            yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in in_place)
+            yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in active_manifests)
 
 
 def states_of_nodes(nodes: Iterable[Node]) -> tuple[Unfinished, ...]:
@@ -141,10 +140,10 @@ def states_of_controller_managers(flags: Iterable[Mapping[str, str]]) -> tuple[U
     return (replacing_ca(),) if any(signer.endswith("/ca-signer.crt") for signer in signers) else ()
 
 
-def merge(found: Iterable[Unfinished]) -> tuple[Unfinished, ...]:
+def merge(states: Iterable[Unfinished]) -> tuple[Unfinished, ...]:
     """Merge what was seen on several nodes, and sort the states in the order in which they must be resolved."""
     nodes: dict[Unfinished, set[str]] = {}
-    for each in found:
+    for each in states:
         nodes.setdefault(replace(each, nodes=()), set()).update(each.nodes)
     merged = (replace(each, nodes=tuple(sorted(seen_on))) for each, seen_on in nodes.items())
     return tuple(sorted(merged, key=lambda each: list(UnfinishedState).index(each.state)))

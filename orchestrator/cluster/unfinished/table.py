@@ -40,14 +40,14 @@ RESOLVES: Mapping[str, frozenset[UnfinishedState]] = {
 }
 
 
-def blocking(command: str, found: Sequence[Unfinished]) -> tuple[Unfinished, ...]:
-    """Return the states that keep a command from running. `found` is sorted as by `facts.merge`.
+def blocking(command: str, states: Sequence[Unfinished]) -> tuple[Unfinished, ...]:
+    """Return the states that keep a command from running. `states` is sorted as by `facts.merge`.
 
     A command that resolves one of the states is only blocked by earlier ones. So the first state can always be
     resolved, and no two commands block each other.
     """
     blockers = []
-    for each in found:
+    for each in states:
         if each.state in RESOLVES.get(command, ()):
             break
         if each.state in REFUSED_IN[command]:
@@ -55,9 +55,9 @@ def blocking(command: str, found: Sequence[Unfinished]) -> tuple[Unfinished, ...
     return tuple(blockers)
 
 
-def to_resolve_first(blocker: Unfinished, found: Sequence[Unfinished]) -> Unfinished:
+def to_resolve_first(blocker: Unfinished, states: Sequence[Unfinished]) -> Unfinished:
     """Return `blocker`, or the earlier state that keeps it from being resolved."""
-    for command, states in RESOLVES.items():
-        if blocker.state in states and (earlier := blocking(command, found)):
-            return to_resolve_first(earlier[0], found)
+    for command, resolved_states in RESOLVES.items():
+        if blocker.state in resolved_states and (earlier := blocking(command, states)):
+            return to_resolve_first(earlier[0], states)
     return blocker

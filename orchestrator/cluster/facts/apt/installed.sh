@@ -1,3 +1,5 @@
+# `from_apt` succeeds if the host has a Kubernetes apt repository or package. `installed_by_apt` then prints the
+# packages, and the repositories that `find_apt_sources` has left in `$known`.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/apt/audit.sh
 . ./cluster/facts/minors.sh

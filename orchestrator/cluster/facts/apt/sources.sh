@@ -15,6 +15,7 @@ in_apt_sources() {
   mode=$1 to=$2; shift 2
   awk -v mode="$mode" -v to="$to" -v how="$how" -v uris="$uris" "$minors$entries" "$@" < /dev/null
 }
+# `offering PACKAGE` prints the URIs of the repositories that have a package.
 offering() { apt-cache madison "$1" 2> /dev/null | awk -F '|' '{ split($3, word, " "); printf " %s ", word[1] }'; }
 find_apt_sources() {
   files=

@@ -1,3 +1,5 @@
+# `from_dnf` succeeds if the host has a Kubernetes dnf repository or package. `installed_by_dnf` then prints the
+# packages, and the repositories that `find_dnf_sources` has left in `$known`.
 # Packages are described as dpkg describes them. One that rpm has in two versions is half installed.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/minors.sh
