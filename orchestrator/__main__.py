@@ -15,8 +15,8 @@ from types import TracebackType
 from orchestrator import __version__
 from orchestrator.paths import user_directory
 
-#: Python shows these as shells and people know them.
-_USUAL = (BrokenPipeError, KeyboardInterrupt, SystemExit)
+#: These are not bugs, so Python's default handler reports them.
+_ORDINARY_EXITS = (BrokenPipeError, KeyboardInterrupt, SystemExit)
 
 
 def main() -> None:
@@ -51,23 +51,27 @@ def complete_for_kubectl() -> None:
 
 def guard() -> None:
     """Never show the message of an unexpected error, in any thread: a library's may quote a token."""
-    sys.excepthook = _show
-    threading.excepthook = lambda args: _show(args.exc_type, args.exc_value, args.exc_traceback)
-    sys.unraisablehook = lambda args: _show(args.exc_type, args.exc_value, args.exc_traceback)
+    sys.excepthook = _show_unexpected_error
+    threading.excepthook = lambda args: _show_unexpected_error(args.exc_type, args.exc_value, args.exc_traceback)
+    sys.unraisablehook = lambda args: _show_unexpected_error(args.exc_type, args.exc_value, args.exc_traceback)
 
 
-def _show(kind: type[BaseException], err: BaseException | None, trace: TracebackType | None) -> None:
-    """Print the kind of an error and its place in our code; save the stack in a file, for a bug report."""
+def _show_unexpected_error(
+    kind: type[BaseException], err: BaseException | None, traceback: TracebackType | None
+) -> None:
+    """Print an error's type and its location in our code; save the stack in a file, for a bug report."""
     # Source: Python prints the whole error if this function raises one, so it must not.
     err = err or kind()
-    if isinstance(err, _USUAL):
+    if isinstance(err, _ORDINARY_EXITS):
         err.__cause__ = err.__context__ = None  # what was being handled at that moment may hold a secret
-        sys.__excepthook__(kind, err, trace)
+        sys.__excepthook__(kind, err, traceback)
         return
     with contextlib.suppress(Exception):
-        places = list(_places(trace))
-        ours = next((place for place in reversed(places) if place.startswith("orchestrator")), "orchestrator")
-        sys.stderr.write(f"error: unexpected {kind.__name__} in {ours}\n")
+        locations = list(_code_locations(traceback))
+        our_location = next(
+            (location for location in reversed(locations) if location.startswith("orchestrator")), "orchestrator"
+        )
+        sys.stderr.write(f"error: unexpected {kind.__name__} in {our_location}\n")
         report = "\n".join([f"orchestrator {__version__}, Python {sys.version.split()[0]}", *_report(err), ""])
         try:
             file = user_directory("XDG_STATE_HOME", ".local", "state") / "last-error.txt"
@@ -80,18 +84,18 @@ def _show(kind: type[BaseException], err: BaseException | None, trace: Traceback
 
 
 def _report(err: BaseException | None) -> Iterator[str]:
-    """Return the kinds of an error and of its causes, with places in the code, without any value."""
+    """Yield the type and stack of an error and of each cause, without messages or values."""
     while err:
         yield type(err).__name__
-        yield from (f"  {place}" for place in _places(err.__traceback__))
+        yield from (f"  {location}" for location in _code_locations(err.__traceback__))
         err = err.__cause__ or err.__context__
 
 
-def _places(trace: TracebackType | None) -> Iterator[str]:
-    while trace:
-        code = trace.tb_frame.f_code
-        yield f"{trace.tb_frame.f_globals.get('__name__')}:{trace.tb_lineno} ({code.co_qualname})"
-        trace = trace.tb_next
+def _code_locations(traceback: TracebackType | None) -> Iterator[str]:
+    while traceback:
+        code = traceback.tb_frame.f_code
+        yield f"{traceback.tb_frame.f_globals.get('__name__')}:{traceback.tb_lineno} ({code.co_qualname})"
+        traceback = traceback.tb_next
 
 
 if __name__ == "__main__":

@@ -31,34 +31,41 @@ def accepted_names(
 
     `limited` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
     """
-    plain = {_key(name): name for name in known}
-    with_subject = {_key(name): name for name in limited}
+    without_subject = {_normalize(name): name for name in known}
+    with_subject = {_normalize(name): name for name in limited}
     names = []
     for name, subject in _parse(values):
-        if _key(name) in plain and not subject:
-            names.append(plain[_key(name)])
-        elif _key(name) not in with_subject:
-            choices = sorted({shown_name(each) for each in (*plain.values(), *with_subject.values())})
+        if _normalize(name) in without_subject and not subject:
+            names.append(without_subject[_normalize(name)])
+        elif _normalize(name) not in with_subject:
+            choices = sorted({shown_name(each) for each in (*without_subject.values(), *with_subject.values())})
             raise _unknown(f"{name}={subject}" if subject else name, choices)
     return tuple(dict.fromkeys(names))
 
 
 def accepted_subjects(values: Iterable[str] | None, name: str) -> tuple[str, ...]:
     """Return each SUBJECT of `NAME=SUBJECT`; "" for the name alone."""
-    return tuple(dict.fromkeys(subject for given, subject in _parse(values) if _key(given) == _key(name)))
+    return tuple(dict.fromkeys(subject for given, subject in _parse(values) if _normalize(given) == _normalize(name)))
 
 
 def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:
     """Return each name with its subject. In `NAME=shop/db,shop/web`, both subjects belong to the name."""
     pairs: list[tuple[str, str]] = []
-    for item in (item for value in values or () for item in value.split(",") if item.strip()):
+    last_name = last_subject = ""
+    items = [item for item in ",".join(values or ()).split(",") if item.strip()]
+    for item in items:
         name, equals, subject = (part.strip() for part in item.partition("="))
-        continues_a_list = "/" in name and not equals and pairs and pairs[-1][1]
-        pairs.append((pairs[-1][0], name) if continues_a_list else (name, subject))
+        is_another_subject = "/" in name and not equals and bool(last_subject)
+        if is_another_subject:
+            last_subject = name
+        else:
+            last_name = name
+            last_subject = subject
+        pairs.append((last_name, last_subject))
     return pairs
 
 
-def _key(name: str) -> str:
+def _normalize(name: str) -> str:
     return name.replace("-", "").lower()
 
 

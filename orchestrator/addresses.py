@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 
+#: `[SCHEME://][USER@]HOST[:PORT][/]`, where HOST may be an IPv6 address in brackets.
 _URL = re.compile(r"(?:\w+://)?(?:[^/@]*@)?(?:\[(?P<v6>[^]]+)\]|(?P<host>[^:/]+))(?::(?P<port>\d+))?/?")
 
 

@@ -28,9 +28,10 @@ _START = 'read -r _ < "$0" && exec "$@"'
 _locks: set[int] = set()
 
 
-def own_command(*words: str) -> list[str]:
-    """Return the arguments that start a command of this program. Source: Python's `-P`: not from this directory."""
-    return [sys.executable, "-P", "-m", "orchestrator", *words]
+def own_command(*args: str) -> list[str]:
+    """Return the arguments that start a command of this program."""
+    # Source: Python's `-P` keeps the current directory out of `sys.path`.
+    return [sys.executable, "-P", "-m", "orchestrator", *args]
 
 
 class ChildProcess(subprocess.Popen[AnyStr]):
@@ -40,11 +41,11 @@ class ChildProcess(subprocess.Popen[AnyStr]):
     the same way. Other programs and their descendants get SIGTERM, and 5 seconds to clean up.
     """
 
-    def __init__(self, argv: Sequence[str], **how: Any) -> None:
-        own = own_command()
-        self._is_own = list(argv[: len(own)]) == own
+    def __init__(self, argv: Sequence[str], **popen_options: Any) -> None:
+        orchestrator_argv = own_command()
+        self._is_orchestrator = list(argv[: len(orchestrator_argv)]) == orchestrator_argv
         self._watcher: subprocess.Popen[bytes] = subprocess.Popen(
-            [SHELL, "-c", script(__file__, "watch_child.sh"), "sh", "KILL" if self._is_own else "TERM"],
+            [SHELL, "-c", script(__file__, "watch_child.sh"), "sh", "KILL" if self._is_orchestrator else "TERM"],
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
@@ -52,22 +53,21 @@ class ChildProcess(subprocess.Popen[AnyStr]):
             start_new_session=True,
             pass_fds=tuple(_locks),
         )
-        reading, writing = os.pipe()
+        read_fd, write_fd = os.pipe()
         try:
-            known = shutil.which(argv[0], path=(how.get("env") or os.environ).get("PATH"))
-            start: list[str] = (
-                [SHELL, "-c", _START, f"/dev/fd/{reading}"] if known else []
-            )  # else `subprocess` raises its error
-            super().__init__([*start, *argv], pass_fds=(reading,), **how)
+            executable = shutil.which(argv[0], path=(popen_options.get("env") or os.environ).get("PATH"))
+            # A missing program is started directly, so that `subprocess` raises its usual error.
+            start: list[str] = [SHELL, "-c", _START, f"/dev/fd/{read_fd}"] if executable else []
+            super().__init__([*start, *argv], pass_fds=(read_fd,), **popen_options)
             self.args = argv
             self._notify_watcher(b"%d\n" % self.pid)
-            os.write(writing, b"start\n")
+            os.write(write_fd, b"start\n")
         except BaseException:
             self._watcher.communicate()
             raise
         finally:
-            os.close(reading)
-            os.close(writing)
+            os.close(read_fd)
+            os.close(write_fd)
 
     def _notify_watcher(self, line: bytes) -> None:
         assert self._watcher.stdin is not None  # noqa: S101  it is a pipe
@@ -90,7 +90,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
 
     def stop(self) -> None:
         """Send SIGTERM to the program and, unless it is a command of this program, to all that it has started."""
-        if self._is_own:
+        if self._is_orchestrator:
             self.terminate()
         elif self._watcher.stdin:
             self._watcher.stdin.close()  # as if this process had exited
@@ -108,14 +108,14 @@ def run(
     capture_output: bool = False,
     timeout: float | None = None,
     start: Callable[..., ChildProcess[Any]] = ChildProcess,
-    **how: Any,
+    **popen_options: Any,
 ) -> subprocess.CompletedProcess[Any]:
     """Do the same as `subprocess.run`, with a `ChildProcess`."""
     if input is not None:
-        how["stdin"] = subprocess.PIPE
+        popen_options["stdin"] = subprocess.PIPE
     if capture_output:
-        how["stdout"] = how["stderr"] = subprocess.PIPE
-    with start(argv, **how) as process:
+        popen_options["stdout"] = popen_options["stderr"] = subprocess.PIPE
+    with start(argv, **popen_options) as process:
         try:
             out, err = process.communicate(input, timeout)
         except BaseException:
@@ -131,7 +131,7 @@ def keep_locked(fd: int) -> None:
 
 
 def unlock(fd: int) -> None:
-    """Release such a lock, and close the file."""
+    """Release a lock that was passed to `keep_locked`, and close the file."""
     _locks.discard(fd)
     fcntl.flock(fd, fcntl.LOCK_UN)
     os.close(fd)

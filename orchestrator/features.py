@@ -68,11 +68,13 @@ class Holding(Enum):
 
 
 class Run(NamedTuple):
-    """What is special about the runs of one kind."""
+    """What is special about the runs of one kind.
 
-    undo: str = (
-        "maintenance.drain.plan:undo"  # (run, plan, previous) -> the plan that undoes the run; "" if there is none
-    )
+    A field whose comment reads `(arguments) -> result` names a function with that signature, for `load`.
+    """
+
+    #: (run, plan, previous) -> the plan that undoes the run; "" if there is none.
+    undo: str = "maintenance.drain.plan:undo"
     maintenance: bool = False  # takes nodes out of service one after another, so workloads are watched
     verification: Verification | None = None  # None unless the run changes hosts
     holding: Holding = Holding.NEVER

@@ -57,7 +57,8 @@ class App(Connection):
     @cached_property
     def actions(self) -> Mapping[str, Action]:
         """Return every action by its name."""
-        quiet, recipients = self.settings.quiet, self.settings.backup_recipients
+        quiet = self.settings.quiet
+        recipients = self.settings.backup_recipients
         return Actions(Tools(self.clock, start_process=self.start_process, quiet=quiet, backup_recipients=recipients))
 
     @property
@@ -82,15 +83,18 @@ class App(Connection):
         dry = self.settings.dry_run is not DryRun.NONE
         previews = preview(plan, self.reader, self.actions)
         on_preview(previews)
-        precheck = run_kind(plan.kind).precheck
-        _refuse_blocked([*(p.decision for p in previews), *(load(precheck)(self, plan) if precheck else ())])
+        decisions = [each.decision for each in previews]
+        if precheck := run_kind(plan.kind).precheck:
+            decisions.extend(load(precheck)(self, plan))
+        _refuse_blocked(decisions)
         needed = any(not isinstance(p.decision, Done) for p in previews)
         if dry:
             return RunOutcome(WORK_NEEDED if needed else DONE, plan, "", previews)
         if not needed:
-            for step, done in ((p.step, p.decision) for p in previews):
-                fields = {"node": step.node, "step": step.id, "action": step.action}
-                self.sink.emit(Event("step.skipped", {**fields, "outcome": "skipped", "took_s": 0.0, "why": done.why}))
+            for each in previews:
+                fields = {"node": each.step.node, "step": each.step.id, "action": each.step.action}
+                result = {"outcome": "skipped", "took_s": 0.0, "why": each.decision.why}
+                self.sink.emit(Event("step.skipped", {**fields, **result}))
             return RunOutcome(DONE, plan, "", previews)
         HoldGate(self, plan).check()
         on_ready()
@@ -141,19 +145,19 @@ class App(Connection):
 
     def resume(self, name: str) -> RunOutcome:
         """Continue a run where it stopped."""
-        place = runs.directory(runs.resolve(name))
-        known = read(place)
-        if known.last == "released":
-            raise Refused(f"run {known.run} cannot be resumed: it was undone", remedy="start a new run")
+        directory = runs.directory(runs.resolve(name))
+        stored = read(directory)
+        if stored.last == "released":
+            raise Refused(f"run {stored.run} cannot be resumed: it was undone", remedy="start a new run")
         began = self.clock.now()
-        if not known.ended:
-            self.use_cluster_of_run(known)
-            with runs.open_journal(known.run, self.clock.wall) as journal:
+        if not stored.ended:
+            self.use_cluster_of_run(stored)
+            with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
-            if undone := known.plan.of_run:
+            if undone := stored.plan.of_run:
                 with Journal.open(runs.directory(undone), self.clock.wall) as journal:
                     journal.mark("released")
-        return RunOutcome(DONE, known.plan, known.run, (), took_s=self.clock.now() - began)
+        return RunOutcome(DONE, stored.plan, stored.run, (), took_s=self.clock.now() - began)
 
     def undo(
         self,
@@ -167,32 +171,32 @@ class App(Connection):
 
         If none of the run's changes can be undone, the run stays open so that it can be resumed, unless `abandon`.
         """
-        place = runs.directory(runs.resolve(name))
-        known = read(place)
-        if known.plan.kind == runs.ROLLOUT_KIND:
+        directory = runs.directory(runs.resolve(name))
+        stored = read(directory)
+        if stored.plan.kind == runs.ROLLOUT_KIND:
             raise Refused(
-                f"{known.run} is a rollout, which cannot be undone as a whole",
-                remedy=f"to call it off: {suggest.orchestrator('abandon', known.run).plain()}\n"
-                f"then undo the runs of its clusters: {suggest.orchestrator('runs show', known.run)} lists them",
+                f"{stored.run} is a rollout, which cannot be undone as a whole",
+                remedy=f"to call it off: {suggest.orchestrator('abandon', stored.run).plain()}\n"
+                f"then undo the runs of its clusters: {suggest.orchestrator('runs show', stored.run)} lists them",
             )
-        self.use_cluster_of_run(known)
+        self.use_cluster_of_run(stored)
 
-        make_plan = undo_or_abandon if abandon and not known.ended else undo
-        plan = make_plan(known.run, known.plan, known.history)
+        make_plan = undo_or_abandon if abandon and not stored.ended else undo
+        plan = make_plan(stored.run, stored.plan, stored.history)
         if self.settings.dry_run is DryRun.NONE and (begun := runs.unfinished(plan)):
             return self.resume(begun)
-        dead = runs.owner_process_dead(known.run)  # must be checked before this process opens the journal
-        with runs.open_journal(known.run, self.clock.wall) as journal:
-            self._dead_run = known.run if dead else None
+        owner_exited = runs.owner_process_dead(stored.run)  # must be checked before this process opens the journal
+        with runs.open_journal(stored.run, self.clock.wall) as journal:
+            self._dead_run = stored.run if owner_exited else None
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
-            idle = all(isinstance(each.decision, Done) for each in outcome.previews)
-            changes_stay = has_begun_work(known) and not undoes_everything(known.plan.kind, plan)
-            if idle and changes_stay and not known.ended and not abandon:
-                return replace(outcome, kept_open=known.run)
+            nothing_to_undo = all(isinstance(each.decision, Done) for each in outcome.previews)
+            changes_stay = has_begun_work(stored) and not undoes_everything(stored.plan.kind, plan)
+            if nothing_to_undo and changes_stay and not stored.ended and not abandon:
+                return replace(outcome, kept_open=stored.run)
             if self.settings.dry_run is DryRun.NONE:
                 journal.mark("released")
-                if idle:
-                    announce_undo(self, known.run)
+                if nothing_to_undo:
+                    announce_undo(self, stored.run)
         return outcome
 
     def _execute(self, journal: Journal, *, resumed: bool) -> None:
@@ -219,9 +223,9 @@ class App(Connection):
                         sink=sink,
                         stop=stop,
                         resumed=resumed,
-                        closed=self._closed(plan, journal),
+                        closed=self._window_check(plan, journal),
                         check_hold=partial(HoldGate(self, plan, journal.run).check_lane, journal),
-                        obsolete=self._obsolete(plan, journal),
+                        obsolete=self._obsolete_check(plan, journal),
                         unattended=lambda run: run == self._dead_run or runs.owner_process_dead(run),
                         would_undo=would_undo,
                         cluster=self.cluster_label,
@@ -233,12 +237,12 @@ class App(Connection):
                     err.remedy = f"{err.remedy}\n{hint}"
                 raise
         if stop.soft:
-            late = Interrupted(
+            interruption = Interrupted(
                 f"run {journal.run} was asked to stop, but had already finished its last step",
                 remedy="nothing is left to do",
             )
-            late.run = journal.run
-            raise late
+            interruption.run = journal.run
+            raise interruption
 
     def _record_availability(self, plan: Plan, sink: Sink) -> contextlib.AbstractContextManager[object]:
         """Record which workloads drop below their replica count while nodes are taken out of service.
@@ -252,7 +256,7 @@ class App(Connection):
         return AvailabilityRecorder(self.session, sink)
 
     def _lock(self, plan: Plan) -> LeaseStore:
-        if _lock_place(plan) == "api":
+        if _lock_location(plan) == "api":
             return self._api_lock(plan)
 
         node = next((step.params.lock for step in plan.steps() if step.params.lock), min(plan.nodes()))
@@ -263,25 +267,28 @@ class App(Connection):
         run, _ = runs.playbook_step()
         if run:
             return PlaybookLock(KubeLeases(self.session, self.clock), run)
-        return (PlaybookLease if plan.kind == "play" else KubeLeases)(self.session, self.clock)
+        if plan.kind == "play":
+            return PlaybookLease(self.session, self.clock)
+        return KubeLeases(self.session, self.clock)
 
-    def _closed(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
+    def _window_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why the maintenance window keeps work from starting on a node, if it does."""
         if not self.settings.window:
             return lambda _: ""
         from orchestrator.engine import window  # noqa: PLC0415  slow to import, and few runs have a window
         from orchestrator.maintenance.rolling.durations import durations, last_duration  # noqa: PLC0415
 
-        hours, took = window.parse(self.settings.window), durations(runs.durations(plan.kind))
+        hours = window.parse(self.settings.window)
+        past_durations = durations(runs.durations(plan.kind))
 
         def closed(lane: Lane) -> str:
-            left = (step for step in lane.steps if step.id not in journal.done)
-            needed_s = sum(last_duration(step, plan, took) or 0.0 for step in left)
+            remaining = (step for step in lane.steps if step.id not in journal.done)
+            needed_s = sum(last_duration(step, plan, past_durations) or 0.0 for step in remaining)
             return hours.refusal(lane.node, self.clock.wall(), needed_s)
 
         return closed
 
-    def _obsolete(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
+    def _obsolete_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why a lane has nothing left to do: its node has been deleted."""
         if not run_kind(plan.kind).maintenance:
             return lambda _: ""
@@ -291,12 +298,12 @@ class App(Connection):
 
     def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
         """Also hold the Lease if the API server responds, because other runs only check the Lease."""
-        if _lock_place(plan) != "both":
+        if _lock_location(plan) != "both":
             return contextlib.nullcontext()
 
-        backup = any(step.params.lock for step in plan.steps())
+        is_backup = any(step.params.lock for step in plan.steps())
         store = self._api_lock(plan)
-        sink, known = FilteredSink(self.sink), runs.owner_process_dead
+        sink = FilteredSink(self.sink)
         lease = Lease(
             store,
             self.owner,
@@ -304,8 +311,8 @@ class App(Connection):
             self.clock,
             sink,
             start_thread=self._start_thread,
-            turns_back=not backup,
-            unattended=known,
+            turns_back=not is_backup,
+            unattended=runs.owner_process_dead,
             title=display_title(plan.title),
         )
         return hold_api_lock_too(store, lease, run, self.sink, binding=not plan.of_run)
@@ -325,20 +332,20 @@ class App(Connection):
                 remedy="pass --yes, or --dry-run to see what would be done",
             )
         if not self._confirm(plan):
-            name = next((name for s in plan.steps() if (name := s.params.cluster_name)), "")
+            name = next((step.params.cluster_name for step in plan.steps() if step.params.cluster_name), "")
             remedy = f"run the command again and type the cluster's name: {name}" if name else "answer y, or pass --yes"
             raise Refused(f"{title}: not confirmed; nothing was changed", remedy=remedy)
 
 
-def _lock_place(plan: Plan) -> str:
+def _lock_location(plan: Plan) -> str:
     """Return where the run's lock has to be: `api`, `host` or `both`."""
     params = [step.params for step in plan.steps()]
-    places = {p.LOCK for p in params}
+    locations = {p.LOCK for p in params}
     if any(p.lock for p in params):
         return "both"
-    if "host" in places or any(p.without_api for p in params):
+    if "host" in locations or any(p.without_api for p in params):
         return "host"
-    return "both" if "both" in places else "api"
+    return "both" if "both" in locations else "api"
 
 
 def _ignores_budgets(plan: Plan) -> bool:

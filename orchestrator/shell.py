@@ -28,12 +28,13 @@ def script(module: str, *names: str) -> str:
 
     The result contains the libraries. Comments and blank lines are left out, because a command line has a size limit.
     """
-    known = set()
+    included = set()
 
     def read(path: Path) -> str:
-        if (path := path.resolve()) in known:
+        path = path.resolve()
+        if path in included:
             return ""
-        known.add(path)
+        included.add(path)
         return _SOURCE.sub(lambda line: read(_ROOT / line[1]), path.read_text(encoding="utf-8"))
 
     text = "".join(read(Path(module).parent / name) for name in names)
@@ -42,7 +43,8 @@ def script(module: str, *names: str) -> str:
 
 def chain(text: str) -> list[str]:
     """Return the scripts that this one runs after, followed by itself."""
-    return [*(script(__file__, name) for name in " ".join(_RUNS_AFTER.findall(text)).split()), text]
+    wrappers = " ".join(_RUNS_AFTER.findall(text)).split()
+    return [*(script(__file__, name) for name in wrappers), text]
 
 
 def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
@@ -60,21 +62,21 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
             if name in values:
                 value = values[name]
                 argv += [value] if isinstance(value, str) else value
-            elif parameter == name:
+            elif parameter == name:  # without `?` or `...`, it is required
                 raise TypeError(f"the script needs the parameter {name}")
     if unknown:
         raise TypeError(f"the script has no parameter {', '.join(sorted(unknown))}")
-    return argv if values else argv[:-1]  # releases started scripts without parameters without a `$0`, too
+    return argv if values else argv[:-1]  # omit `$0` if there are no arguments, as earlier releases did
 
 
-def command_line(text: str, words: Sequence[str] = ()) -> list[str]:
+def command_line(text: str, args: Sequence[str] = ()) -> list[str]:
     """Return the command line of a query, whose arguments are positional. Each earlier script takes its share first."""
     argv: list[str] = []
     for earlier in chain(text)[:-1]:
         count = len(parameters(earlier))
-        argv += ["sh", "-c", earlier, "sh", *words[:count]]
-        words = words[count:]
-    return [*argv, "sh", "-c", text, "sh", *words]
+        argv += ["sh", "-c", earlier, "sh", *args[:count]]
+        args = args[count:]
+    return [*argv, "sh", "-c", text, "sh", *args]
 
 
 def parameters(text: str) -> list[str]:

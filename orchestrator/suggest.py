@@ -15,7 +15,8 @@ from dataclasses import dataclass, replace
 
 from orchestrator.text import without_passwords
 
-ORCHESTRATOR, KUBECTL = "orchestrator", "kubectl"
+ORCHESTRATOR = "orchestrator"
+KUBECTL = "kubectl"
 
 
 @dataclass(frozen=True, slots=True)

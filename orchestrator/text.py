@@ -9,9 +9,11 @@ from collections.abc import Sequence
 
 #: Byte-order marks. The UTF-32 mark comes first, because it begins with the UTF-16 one. Source: Unicode 15, 23.8.
 _MARKS = (
-    (codecs.BOM_UTF32_LE, "utf-32"), (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"),
-)  # fmt: skip
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
 
 #: How many names a line lists before it counts the rest.
 NAMES = 5
@@ -42,13 +44,13 @@ def wrap(text: str, width: int, indent: int = 0) -> list[str]:
     return [line.replace(_NO_BREAK, " ") for line in lines]
 
 
-def names(items: Sequence[str], most: int = NAMES, count: int | None = None) -> str:
-    """Join the first `most` items, and add how many more there are.
+def names(items: Sequence[str], max_names: int = NAMES, count: int | None = None) -> str:
+    """Join the first `max_names` items, and add how many more there are.
 
     `count` is how many there are, if `items` has only the first ones.
     """
-    left = (len(items) if count is None else count) - len(items[:most])
-    return ", ".join(items[:most]) + (f" and {left} more" if left > 0 else "")
+    omitted = (len(items) if count is None else count) - len(items[:max_names])
+    return ", ".join(items[:max_names]) + (f" and {omitted} more" if omitted > 0 else "")
 
 
 #: Boilerplate that precedes the cause in a controller's message.
@@ -67,25 +69,26 @@ def without_preamble(message: str) -> str:
     return _PREAMBLE.sub("", " ".join(message.split()))
 
 
-def shorten(message: str, most: int) -> str:
-    """Shorten a Kubernetes message to `most` characters, keeping the cause.
+def shorten(message: str, max_length: int) -> str:
+    """Shorten a Kubernetes message to `max_length` characters, keeping the cause.
 
     The scheduler's reasons about cordons and taints go last. Other errors are chains (`A: B: C`) and keep their last
     link.
     """
     text = without_preamble(message)
-    if unplaced := _SCHEDULER.match(text):
+    if unschedulable := _SCHEDULER.match(text):
         text = ", ".join(
-            sorted(unplaced[1].split(", "), key=lambda reason: any(words in reason for words in _INTENDED))
+            sorted(unschedulable[1].split(", "), key=lambda reason: any(phrase in reason for phrase in _INTENDED))
         )
-    if len(text) <= most:
+    if len(text) <= max_length:
         return text
-    if unplaced and (whole := text[: most - 1].rpartition(", ")[0]):
-        return f"{whole} …"
-    last = text.rpartition(": ")[2]
-    if "=" in last or len(last) > most // 2:
-        last = ""
-    return f"{text[: most - len(last) - 2].rpartition(' ')[0].rstrip(':,')} … {last}".rstrip()
+    if unschedulable and (complete_reasons := text[: max_length - 1].rpartition(", ")[0]):
+        return f"{complete_reasons} …"
+    root_cause = text.rpartition(": ")[2]
+    if "=" in root_cause or len(root_cause) > max_length // 2:
+        root_cause = ""
+    beginning = text[: max_length - len(root_cause) - 2].rpartition(" ")[0].rstrip(":,")
+    return f"{beginning} … {root_cause}".rstrip()
 
 
 def elapsed(seconds: float) -> str:

@@ -33,7 +33,8 @@ _DASH_TAB = re.compile(r"(?m)^(\s*-)\t+")
 _DASHES = re.compile(r"\s*(?:-\s+)*")
 #: The end of a line whose text follows in the lines below.
 _BLOCK = re.compile(r":\s+[|>][-+0-9]*\s*(?:#.*)?$")
-_STRAY = {
+#: A pattern near a syntax error -> the likely fix. The last two match unquoted values with special characters.
+_HINTS_BY_PATTERN = {
     r"^ *\t": "indent with spaces, not tabs",
     "^```": "remove the lines with ```",
     "\uff1a": "replace the full-width colon with `:`",
@@ -59,11 +60,11 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
     """
     try:
         with path.open("rb") as file:
-            about = os.fstat(file.fileno())
+            file_status = os.fstat(file.fileno())
             content = file.read(MAX_BYTES + 1)
     except OSError as err:
         raise BadUsage(f"cannot read {path}: {err.strerror or err}", remedy=remedy) from err
-    if about.st_mode & stat.S_IWOTH:
+    if file_status.st_mode & stat.S_IWOTH:
         # Anyone who can write to it decides what is done to a cluster, and where its secrets are sent.
         raise BadUsage(f"{path} is world-writable", remedy=f"check its contents, then run: chmod o-w {path}")
     if len(content) > MAX_BYTES:
@@ -78,16 +79,16 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
 
 def _clean_lines(text: str) -> Iterator[str]:
     """Yield lines without stray spaces. Texts below `|` and `>` stay as they are, such as a here-document of `run`."""
-    block = -1  # the column of the key whose text this is
+    block_key_column = -1  # the column of the key that opened the current block scalar; -1 outside of one
     for line in text.splitlines(keepends=True):
         column = len(line) - len(line.lstrip())
-        if block >= 0 and (column > block or not line.strip()):
+        if block_key_column >= 0 and (column > block_key_column or not line.strip()):
             yield line
             continue
         clean = _DASH_TAB.sub(r"\1 ", line.translate(_SPACES))
         yield clean
         dashes = _DASHES.match(clean)
-        block = dashes.end() if dashes and _BLOCK.search(clean) else -1
+        block_key_column = dashes.end() if dashes and _BLOCK.search(clean) else -1
 
 
 class _LimitExceeded(yaml.MarkedYAMLError):
@@ -121,7 +122,8 @@ class _LimitedLoader(yaml.SafeLoader):
             self._refuse(event, f"this value is longer than {MAX_VALUE_BYTES} bytes")
         if self._levels >= MAX_LEVELS:
             self._refuse(event, f"it is nested too deeply: the limit is {MAX_LEVELS} levels")
-        nodes_before, bytes_before = self._nodes, self._bytes
+        nodes_before = self._nodes
+        bytes_before = self._bytes
         self._count(event, 1, size)
         self._levels += 1
         node = super().compose_node(parent, index)
@@ -148,13 +150,13 @@ def compose(text: str) -> tuple[yaml.Node | None, list[Mistake]]:
         loader = _LimitedLoader(text)
         root = loader.get_single_node()
         mistakes = [*loader.mistakes, *_keys_given_twice(root, set())]
-        _merge(root, yaml.SafeLoader(""), set())
+        _expand_merge_keys(root, yaml.SafeLoader(""), set())
     except _ERRORS as err:
         return None, [_mistake(err, text)]
     return root, mistakes
 
 
-def _merge(node: yaml.Node | None, loader: yaml.SafeLoader, seen: set[int]) -> None:
+def _expand_merge_keys(node: yaml.Node | None, loader: yaml.SafeLoader, seen: set[int]) -> None:
     """Put the keys of `<<: *anchor` into the mappings that have such a line. Their own keys come last."""
     if id(node) in seen or not isinstance(node, yaml.CollectionNode):
         return
@@ -163,7 +165,7 @@ def _merge(node: yaml.Node | None, loader: yaml.SafeLoader, seen: set[int]) -> N
         loader.flatten_mapping(node)
     for item in node.value:
         for part in item if isinstance(item, tuple) else (item,):
-            _merge(part, loader, seen)
+            _expand_merge_keys(part, loader, seen)
 
 
 def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
@@ -206,7 +208,7 @@ def _mistake(err: Exception, text: str) -> Mistake:
 def _hint(text: str, line: int) -> str:
     """Point out what an editor or a web page inserted, if PyYAML's message does not."""
     nearby = "\n".join(text.splitlines()[max(0, line - 1) : line + 1])
-    return next((f": {why}" for mark, why in _STRAY.items() if re.search(mark, nearby, re.MULTILINE)), "")
+    return next((f": {why}" for mark, why in _HINTS_BY_PATTERN.items() if re.search(mark, nearby, re.MULTILINE)), "")
 
 
 def _keys_given_twice(node: yaml.Node | None, seen: set[int]) -> Iterator[Mistake]:
@@ -221,7 +223,8 @@ def _keys_given_twice(node: yaml.Node | None, seen: set[int]) -> Iterator[Mistak
         return
     lines: dict[str, int] = {}
     for key, value in node.value:
-        name, line = str(key.value), key.start_mark.line
+        name = str(key.value)
+        line = key.start_mark.line
         if name in lines:
             yield line, f"`{name}` is already set in line {lines[name] + 1}"
         lines[name] = line

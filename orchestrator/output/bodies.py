@@ -26,14 +26,14 @@ def iso(at: float | None) -> str | None:
 def build(kind: type[S], *sources: object, **fields: Any) -> S:
     """Build a document. A field that is not given is taken from the first source with an attribute of that name.
 
-    Facts within a field become parts of the document in the same way.
+    Nested objects are converted by their attributes, too.
     """
-    known: dict[str, Any] = {"api_version": API_VERSION, "kind": kind.__name__}
+    values: dict[str, Any] = {"api_version": API_VERSION, "kind": kind.__name__}
     for source in reversed(sources):
-        known |= {name: getattr(source, name) for name in kind.__struct_fields__ if hasattr(source, name)}
-    known |= fields
+        values |= {name: getattr(source, name) for name in kind.__struct_fields__ if hasattr(source, name)}
+    values |= fields
     names = zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True)
-    return convert({encoded: known[name] for name, encoded in names if name in known}, kind, from_attributes=True)
+    return convert({encoded: values[name] for name, encoded in names if name in values}, kind, from_attributes=True)
 
 
 def body(document: schema.Shape) -> dict[str, Any]:

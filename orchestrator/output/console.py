@@ -18,10 +18,11 @@ from orchestrator.output.progress import API_DOWN, RunProgress, position
 from orchestrator.output.text import count, folded, in_colour, room
 from orchestrator.text import elapsed, shorten
 
-_PLACE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+)[^\s:]*")
+#: The note that the runner adds to an error, such as `wave 2, node-1, step 1/node-1/node.drain`.
+_STEP_NOTE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+)[^\s:]*")
 
 #: What a drain can continue without.
-_WITHOUT = {
+_OPTIONAL_FEATURES = {
     "watch.budgets": "watching PDBs",
     "watch.replacements": "watching for replacement pods",
     "explain": "finding out which pods of a PDB are not Ready",
@@ -74,7 +75,8 @@ def _step_skipped(fields: Mapping[str, Any]) -> str:
 
 def _step_finished(fields: Mapping[str, Any]) -> str:
     took_s = fields["took_s"]
-    return f"{_step_started(fields)}: done in {f'{took_s:.1f}s' if took_s < 10 else elapsed(took_s)}"
+    duration = f"{took_s:.1f}s" if took_s < 10 else elapsed(took_s)
+    return f"{_step_started(fields)}: done in {duration}"
 
 
 def _drain_progress(fields: Mapping[str, Any]) -> str:
@@ -109,7 +111,9 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "lease.kept": "could not release the cluster's lock: {why}; it expires in {until_s}s",
     "lease.unseen": "cannot take the cluster's lock ({why}); make sure that nobody else starts a run",
     "drain.progress": _drain_progress,
-    "drain.degraded": lambda f: f"{f['node']}: continuing without {_WITHOUT.get(f['what'], f['what'])}: {f['why']}",
+    "drain.degraded": lambda f: (
+        f"{f['node']}: continuing without {_OPTIONAL_FEATURES.get(f['what'], f['what'])}: {f['why']}"
+    ),
     "drain.group": lambda f: f"{f['node']}: next: {count(f['pods'], 'pod')} with {f['selector']}",
     "forecast.application": lambda f: f"{f['application']}: {f.get('verdict_text', f['verdict'])}: {f['why']}",
     "forecast.note": "{why}",
@@ -135,7 +139,8 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
 
 def line_of(event: Event) -> str:
     """Return the line for an event; "" if the event is only for programs."""
-    line, fields = LINES.get(event.name, ""), event.fields
+    line = LINES.get(event.name, "")
+    fields = event.fields
     if callable(line):
         return line(fields)
     return line.format_map({**fields, "size_mb": fields.get("size_bytes", 0) / 1e6})
@@ -146,6 +151,7 @@ def verb(action: str, step: str = "") -> str:
     kind = action_type(action)
     if kind is None:
         return action
+    # A step's ID is `WAVE/NODE/ACTION[:MARK]`.
     mark = step.rpartition("/")[2].partition(":")[2] if kind.label_has_mark else ""
     return f"{kind.label} {mark.replace(',', ', ')}".rstrip()
 
@@ -157,8 +163,8 @@ def _ongoing(action: str) -> str:
 
 def doing(action: str, node: str) -> str:
     """Describe a running action, such as `draining node-1`."""
-    words = _ongoing(action)
-    return f"{words} {node}" if words else f'step "{verb(action)}" on {node}'
+    activity = _ongoing(action)
+    return f"{activity} {node}" if activity else f'step "{verb(action)}" on {node}'
 
 
 def place(note: str) -> str:
@@ -167,7 +173,7 @@ def place(note: str) -> str:
     def describe(match: re.Match[str]) -> str:
         return f"{'while' if _ongoing(match['action']) else 'during'} {doing(match['action'], match['node'])}"
 
-    return _PLACE.sub(describe, note)
+    return _STEP_NOTE.sub(describe, note)
 
 
 def stopping_text(stop: Stop) -> str:

@@ -86,7 +86,8 @@ class LiveTable:
         if self._live is None:
             self._plain.write(line, warning=warning)
             return
-        text, style = folded(line, room(self._stream)), "yellow" if warning else None
+        text = folded(line, room(self._stream))
+        style = "yellow" if warning else None
         self._live.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
     def _draw(self) -> None:
@@ -123,26 +124,28 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
     """Return the lines of the table: the headline, then a row for each node."""
     lines = []
     if progress.title:
-        where = ", ".join(filter(None, [progress.stage(), elapsed(now - progress.since)]))
-        lines += wrap(f"{progress.activity()}: {where}", width, indent=2)
+        status = ", ".join(filter(None, [progress.stage(), elapsed(now - progress.since)]))
+        lines += wrap(f"{progress.activity()}: {status}", width, indent=2)
     idle = progress.steps if len(progress.steps) <= ROWS else {}
     nodes = list({**idle, **progress.running})
     name_width = max(map(len, nodes), default=0)
     position_width = max((len(step.position) for step in progress.running.values()), default=0)
     for node in nodes:
-        name, step = node.ljust(name_width), progress.running.get(node)
+        name = node.ljust(name_width)
+        step = progress.running.get(node)
         if step is None:
             lines += wrap(f"{name}  {_idle_state(progress, node)}", width, indent=2)
             continue
-        start = "".join(f"{cell}  " for cell in (name, step.position.ljust(position_width)) if cell)
+        prefix = "".join(f"{cell}  " for cell in (name, step.position.ljust(position_width)) if cell)
         text, *waits = _running_state(progress, node, now)
-        lines += wrap(start + text, width, indent=min(len(start), width // 2))
+        lines += wrap(prefix + text, width, indent=min(len(prefix), width // 2))
         lines += folded("\n".join(waits), width).splitlines()
     return lines
 
 
 def _idle_state(progress: RunProgress, node: str) -> str:
-    total, left = progress.steps[node], progress.left[node]
+    total = progress.steps[node]
+    left = progress.left[node]
     if not left:
         return "done"
     return "waiting" if left == total else f"waiting ({total - left} of {total} steps done)"

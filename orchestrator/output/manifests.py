@@ -53,19 +53,22 @@ def _write(out: list[str], value: Any, margin: str, *, item: bool = False) -> No
     elif isinstance(value, dict) and value:
         _write_map(out, value, " " if item else margin + "  ", margin + "  ")
     elif isinstance(value, list) and value:
-        start, margin = (" ", margin + "  ") if item else (margin, margin)
+        dash_margin = margin + "  " if item else margin
+        start = " " if item else margin
         for entry in value:
             out.append(start + "-")
-            _write(out, entry, margin, item=True)
-            start = margin
+            _write(out, entry, dash_margin, item=True)
+            start = dash_margin
     else:
         text = json.dumps(value)  # YAML 1.1 requires a dot in numbers with an exponent
         out.append(" " + (text.replace("e", ".0e") if isinstance(value, float) and "." not in text else text))
 
 
 def _write_map(out: list[str], entries: Mapping[str, Any], start: str, margin: str) -> None:
+    """Write a mapping. `start` precedes the first key, and `margin`, a line break with indentation, each later one."""
     for key, value in entries.items():
-        out.append(f"{start}{_key(key)}:" if len(key) < _MAX_KEY // 8 else f"{start}? {_quoted(key)}{margin}:")
+        is_short = len(key) < _MAX_KEY // 8  # even if every character has to be escaped
+        out.append(f"{start}{_key(key)}:" if is_short else f"{start}? {_quoted(key)}{margin}:")
         _write(out, value, margin)
         start = margin
 
@@ -81,10 +84,13 @@ def _text(text: str, margin: str) -> str:
         return text if _PLAIN.fullmatch(text) else _quoted(text)
     if _SPECIAL.search(text) or not text.strip("\n"):
         return _quoted(text)
-    indented = "2" if text[0] in " \t\n" else ""
-    end = "-" if text[-1] != "\n" else "+" if text[-2] == "\n" else ""
+    indentation_indicator = "2" if text[0] in " \t\n" else ""
     lines = _LINE_WITH_TEXT.sub(margin, "\n" + text)
-    return f"|{indented}{end}{lines if end == '-' else lines[:-1]}"
+    # `|-` strips the final line break, `|` keeps one, and `|+` keeps all of them.
+    if not text.endswith("\n"):
+        return f"|{indentation_indicator}-{lines}"
+    chomping_indicator = "+" if text.endswith("\n\n") else ""
+    return f"|{indentation_indicator}{chomping_indicator}{lines[:-1]}"
 
 
 def _quoted(text: str) -> str:

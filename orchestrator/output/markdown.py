@@ -44,10 +44,10 @@ def _block(node: SyntaxTreeNode, width: int) -> list[str]:
         case "bullet_list" | "ordered_list":
             return [line for item in node.children for line in _list_item(item, width)]
         case "table":
-            header, *rows = [
-                [_inline(cell) for cell in row.children] for part in node.children for row in part.children
-            ]
-            return _table(header, rows, width)
+            rows: list[list[str]] = []
+            for head_or_body in node.children:
+                rows += [list(map(_inline, row.children)) for row in head_or_body.children]
+            return _table(rows[0], rows[1:], width)
         case _:
             return _blocks(node.children, width)
 

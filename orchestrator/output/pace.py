@@ -19,7 +19,8 @@ AGAIN_S = 60.0
 PASSING = frozenset({"its turn", "the server's answer"})
 _STEP_CHANGES = frozenset({"step.started", "step.finished", "step.skipped", "step.failed"})
 _NUMBER = re.compile(r"\d+")
-_LASTS = re.compile(r"\b(\d+(\.\d+)? ?(s|min|m|h|d))+\b")
+#: Such as `41s` or `5m43s`. Durations change all the time, so they are ignored when lines are compared.
+_DURATION = re.compile(r"\b(\d+(\.\d+)? ?(s|min|m|h|d))+\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +29,17 @@ class _Line:
 
     content: object  # what the line said
     since: float  # when the wait began
-    at: float  # when the line was shown
-    again_s: float  # the time until the line is repeated
-    left: int  # the pods that were left
+    shown_at: float  # when the line was shown
+    repeat_after_s: float  # the time until the line is repeated
+    pods_left: int  # the pods that were left
+
+
+@dataclass(frozen=True, slots=True)
+class _WaitKey:
+    """Identifies the reports about one wait."""
+
+    event_name: str
+    node: str
 
 
 class Pace:
@@ -38,7 +47,7 @@ class Pace:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._lines: dict[tuple[str, str], _Line] = {}
+        self._lines: dict[_WaitKey, _Line] = {}
         self._reasons: set[str] = set()
 
     def shown(self, event: Event) -> Event | None:
@@ -46,44 +55,50 @@ class Pace:
         if event.name == "step.waiting" and event.fields.get("action") == "cluster.gate":
             event = replace(event, name="gate.waiting")
         fields = event.fields
-        wait = (event.name, str(fields.get("node", "")))
+        wait = _WaitKey(event.name, str(fields.get("node", "")))
         if event.name in _STEP_CHANGES:
-            self._lines = {key: line for key, line in self._lines.items() if key[1] != wait[1]}
+            self._lines = {key: line for key, line in self._lines.items() if key.node != wait.node}
             return event
         if event.name == "drain.progress":
             return self._drain(event, wait)
         if event.name in ("gate.waiting", "etcd.waiting"):
-            return event if self._due(wait, _LASTS.sub("", str(fields["why"])), CHANGED_S) else None
+            return event if self._record_if_due(wait, _DURATION.sub("", str(fields["why"])), CHANGED_S) else None
         if event.name == "retry.scheduled":
             # Details, such as the request, vary during a single outage.
-            reason = "API down" if fields.get("api_down") else _LASTS.sub("", str(fields["why"])).partition(" (")[0]
-            return event if self._due(wait, reason, 0.0) else None
+            reason = "API down" if fields.get("api_down") else _DURATION.sub("", str(fields["why"])).partition(" (")[0]
+            return event if self._record_if_due(wait, reason, 0.0) else None
         return event
 
-    def _drain(self, event: Event, wait: tuple[str, str]) -> Event | None:
-        fields, last = event.fields, self._lines.get(wait)
+    def _drain(self, event: Event, wait: _WaitKey) -> Event | None:
+        fields = event.fields
+        last = self._lines.get(wait)
         waiting = [w for w in fields["waiting"] if not w.get("passing", w["why"] in PASSING)]
         causes = sorted(_NUMBER.sub("", cause["says"]) for w in waiting for cause in w.get("causes", ()))
         content = (fields["left"], *sorted(_reason(w) for w in waiting), *causes)
-        if len(waiting) < len(fields["waiting"]) and last and last.left == fields["left"]:
+        if len(waiting) < len(fields["waiting"]) and last and last.pods_left == fields["left"]:
             return None  # the next event has a lasting reason
-        if fields["left"] and not self._due(wait, content, CHANGED_S, fields["left"]):
+        if fields["left"] and not self._record_if_due(wait, content, CHANGED_S, fields["left"]):
             return None
-        return replace(event, fields={**fields, "waiting": [self._short(w) for w in waiting]})
+        return replace(event, fields={**fields, "waiting": [self._abridged(w) for w in waiting]})
 
-    def _due(self, wait: tuple[str, str], content: object, pause_s: float, left: int = 0) -> bool:
-        now, last = self._clock.now(), self._lines.get(wait)
+    def _record_if_due(self, wait: _WaitKey, content: object, pause_s: float, pods_left: int = 0) -> bool:
+        """Return whether a line is due, and if so, record it as shown. Changed content waits at least `pause_s`."""
+        now = self._clock.now()
+        last = self._lines.get(wait)
         if last is None:
-            self._lines[wait] = _Line(content, now, now, AGAIN_S, left)
+            self._lines[wait] = _Line(content, since=now, shown_at=now, repeat_after_s=AGAIN_S, pods_left=pods_left)
             return True
-        same = content == last.content
+        unchanged = content == last.content
         min_s = max(pause_s, SHARE * (now - last.since)) if pause_s else 0.0
-        if now - last.at < (last.again_s if same else min_s):
+        if now - last.shown_at < (last.repeat_after_s if unchanged else min_s):
             return False
-        self._lines[wait] = _Line(content, last.since, now, 2 * last.again_s if same else AGAIN_S, left)
+        repeat_after_s = 2 * last.repeat_after_s if unchanged else AGAIN_S
+        self._lines[wait] = _Line(
+            content, since=last.since, shown_at=now, repeat_after_s=repeat_after_s, pods_left=pods_left
+        )
         return True
 
-    def _short(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _abridged(self, waiting: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the wait with all its details the first time, and without them later."""
         reason = _reason(waiting)
         if reason not in self._reasons:
@@ -94,4 +109,4 @@ class Pace:
 
 
 def _reason(waiting: Mapping[str, Any]) -> str:
-    return str(waiting["budget"] or _LASTS.sub("", str(waiting["why"])))
+    return str(waiting["budget"] or _DURATION.sub("", str(waiting["why"])))

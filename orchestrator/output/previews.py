@@ -19,8 +19,8 @@ NAMES = 10
 def text(previews: Iterable[Preview]) -> str:
     """Return the plan as text: a line for each step, in order. Steps of a node that may not be needed share a line."""
     lines = []
-    for (node, later), steps in groupby(previews, lambda p: (p.step.node, p.decision == Needed(IF_NEEDED))):
-        if later:
+    for (node, is_conditional), steps in groupby(previews, lambda p: (p.step.node, p.decision == Needed(IF_NEEDED))):
+        if is_conditional:
             lines.append(f"  {node}: if needed: {' → '.join(verb(p.step.action, p.step.id) for p in steps)}")
         else:
             lines += [f"  {node}: {verb(p.step.action, p.step.id)}: {_describe(p.decision)}" for p in steps]

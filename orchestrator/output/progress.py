@@ -79,7 +79,9 @@ class RunProgress:
         return self._with_update(node, event, now) if node in self.running else self
 
     def _with_update(self, node: str, event: Event, now: float) -> RunProgress:
-        step, fields, restarting = self.running[node], event.fields, self.restarting_api
+        step = self.running[node]
+        fields = event.fields
+        restarting = self.restarting_api
         if event.name in _WAITS:
             step = replace(step, why=str(fields.get("why", "")))
         elif event.name == "drain.progress":
@@ -92,7 +94,11 @@ class RunProgress:
 
     def _with_started(self, node: str, fields: Mapping[str, Any], now: float) -> RunProgress:
         step = RunningStep(
-            fields["action"], fields.get("step", ""), position(fields), now, fields.get("node_number", 0)
+            action=fields["action"],
+            id=fields.get("step", ""),
+            position=position(fields),
+            since=now,
+            node_number=fields.get("node_number", 0),
         )
         running = {**self.running, node: step}
         number = max(each.node_number for each in running.values()) or self.node_number
@@ -102,7 +108,7 @@ class RunProgress:
         left = dict(self.left)
         if left.get(node) and not failed:
             left[node] -= 1
-        restarting = {name: steps - (name == node) for name, steps in self.restarting_api.items()}
+        restarting = {name: steps - 1 if name == node else steps for name, steps in self.restarting_api.items()}
         return replace(
             self,
             left=left,
@@ -129,8 +135,8 @@ class RunProgress:
         ongoing = _ONGOING.get(verb, verb.capitalize())
         if verb in _ONGOING and (not rest or rest.startswith("to ")):
             return " ".join(filter(None, [ongoing, self.cluster, rest]))
-        place = f"in {self.cluster}" if self.cluster and self.cluster not in rest.split() else ""
-        return " ".join(filter(None, [ongoing, rest, place]))
+        in_cluster = f"in {self.cluster}" if self.cluster and self.cluster not in rest.split() else ""
+        return " ".join(filter(None, [ongoing, rest, in_cluster]))
 
     def stage(self) -> str:
         """Return how far the whole run is, such as `node 1 of 3`; "" if the only row says it all."""

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 _NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 _LABEL = r'[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\]|\\[\\"n])*"'
+#: A `# HELP` or `# TYPE` comment, or a sample: `NAME{LABELS} VALUE`.
 _LINE = re.compile(
     rf"# (?P<comment>HELP|TYPE) (?P<described>{_NAME}) .+"
     rf"|(?P<name>{_NAME})(?P<labels>\{{{_LABEL}(?:,{_LABEL})*\}})? (?:[-+]?[0-9][-+.0-9e]*|NaN|[-+]Inf)"
@@ -39,19 +40,20 @@ def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:
 
     Damaged lines of `previous` are dropped, and so are the series in `without` (names with their labels).
     """
-    metrics: dict[str, dict[str, str]] = {}
+    metrics: dict[str, dict[str, str]] = {}  # metric name -> its lines, by `HELP`, `TYPE` or labels
     for text, dropped in ((previous, without), (new, ())):
         for line in text.split("\n")[:-1]:  # the rest after the last line feed was cut off
             parts = _LINE.fullmatch(line)
             if parts and line.rpartition(" ")[0] not in dropped:
-                of_one = metrics.setdefault(parts["described"] or parts["name"], {})
-                of_one[parts["comment"] or parts["labels"] or ""] = line
-    return "".join(
-        f"{line}\n"
-        for of_one in metrics.values()
-        if of_one.keys() - {"HELP", "TYPE"}
-        for line in sorted(of_one.values(), key=lambda line: line[0] != "#")
-    )
+                metric_lines = metrics.setdefault(parts["described"] or parts["name"], {})
+                metric_lines[parts["comment"] or parts["labels"] or ""] = line
+    merged: list[str] = []
+    for metric_lines in metrics.values():
+        comments = [line for line in metric_lines.values() if line.startswith("#")]
+        samples = [line for line in metric_lines.values() if not line.startswith("#")]
+        if samples:
+            merged += comments + samples
+    return "".join(f"{line}\n" for line in merged)
 
 
 def escaped(value: str) -> str:

@@ -12,13 +12,14 @@ from typing import TextIO
 from orchestrator.text import wrap
 
 WIDTH = 100
-_USUAL, _NARROWEST = 80, 20
+_DEFAULT_WIDTH = 80
+_MIN_WIDTH = 20
 #: The longest label, such as `hint:`, that is not worth a line of its own.
-_LABEL = 16
+_MAX_LABEL_WIDTH = 16
 
 #: The indent of continued rows, and the room that the last column needs next to the others.
-_BELOW = "    "
-_LAST = 20
+_ROW_INDENT = "    "
+_MIN_LAST_COLUMN_WIDTH = 20
 
 #: Source: ECMA-48, 8.3.117, “select graphic rendition”.
 _COLOURS = {"red": 31, "yellow": 33}
@@ -64,10 +65,10 @@ def room(stream: TextIO | None = None) -> int | None:
         return None
     # Source: POSIX.1-2024, 8.3: COLUMNS overrides the terminal's own width.
     with contextlib.suppress(KeyError, ValueError):
-        return max(_NARROWEST, int(os.environ["COLUMNS"]))
+        return max(_MIN_WIDTH, int(os.environ["COLUMNS"]))
     with contextlib.suppress(OSError, ValueError):
-        return max(_NARROWEST, os.get_terminal_size(stream.fileno()).columns or _USUAL)
-    return _USUAL
+        return max(_MIN_WIDTH, os.get_terminal_size(stream.fileno()).columns or _DEFAULT_WIDTH)
+    return _DEFAULT_WIDTH
 
 
 def folded(text: str, width: int | None) -> str:
@@ -78,9 +79,11 @@ def folded(text: str, width: int | None) -> str:
             lines.append(line)
             continue
         pieces = wrap(line, width, indent=len(line) - len(line.lstrip()) + 2)
-        has_only_a_label = len(pieces) > 1 and len(pieces[0]) <= _LABEL and pieces[0].endswith(":")
+        has_only_a_label = len(pieces) > 1 and len(pieces[0]) <= _MAX_LABEL_WIDTH and pieces[0].endswith(":")
         if has_only_a_label:
-            pieces[:2] = [line[: line.index(pieces[1].strip()) + len(pieces[1].strip())]]
+            command = pieces[1].strip()
+            command_end = line.index(command) + len(command)
+            pieces[:2] = [line[:command_end]]
         lines += pieces
     return "\n".join(lines)
 
@@ -88,26 +91,26 @@ def folded(text: str, width: int | None) -> str:
 def columns(
     header: Sequence[str],
     rows: Iterable[Sequence[str]],
-    most: int | None = None,
+    max_width: int | None = None,
     *,
     optional: Sequence[str] = (),
     wide: bool = False,
 ) -> list[str]:
-    """Return the lines of a table that fits into `most` columns, by default those of the terminal.
+    """Return the lines of a table that fits into `max_width` columns, by default those of the terminal.
 
     The `optional` columns are dropped in that order until the table fits. If it still does not, the last column is
     wrapped. With `wide`, and in a pipe, each row is one line with all columns.
     """
     table = [tuple(header), *map(tuple, rows)]
-    most = None if wide else most or room()
+    max_width = None if wide else max_width or room()
     droppable = [name for name in optional if name in header]
-    while most is not None and droppable and max(map(len, _aligned(table))) > most:
+    while max_width is not None and droppable and max(map(len, _aligned(table))) > max_width:
         dropped = table[0].index(droppable.pop(0))
         table = [row[:dropped] + row[dropped + 1 :] for row in table]
     lines = []
     widths = _widths(table)
-    for row, whole in zip(table, _aligned(table), strict=True):
-        lines += [whole] if most is None or len(whole) <= most else _folded(row, widths, most)
+    for row, full_line in zip(table, _aligned(table), strict=True):
+        lines += [full_line] if max_width is None or len(full_line) <= max_width else _wrap_row(row, widths, max_width)
     return lines
 
 
@@ -121,21 +124,21 @@ def _aligned(table: Sequence[Sequence[str]]) -> list[str]:
     return ["  ".join([*map(str.ljust, row, widths), row[-1]]).rstrip() for row in table]
 
 
-def _folded(row: Sequence[str], widths: Sequence[int], most: int) -> list[str]:
+def _wrap_row(row: Sequence[str], widths: Sequence[int], max_width: int) -> list[str]:
     """Break a row into several lines. The last column stays next to the others if there is room."""
-    least = max([_LAST, *map(len, row[-1].split())])
+    min_width = max([_MIN_LAST_COLUMN_WIDTH, *map(len, row[-1].split())])
     lines = [""]
     for cell, width in zip(row, widths, strict=False):
-        if lines[-1] and len(lines[-1]) + width > most:
-            lines.append(_BELOW)
+        if lines[-1] and len(lines[-1]) + width > max_width:
+            lines.append(_ROW_INDENT)
         lines[-1] += cell.ljust(width) + "  "
-    if most - len(lines[-1]) < least:
-        lines.append(_BELOW)
-    first, *more = wrap(row[-1], most - len(lines[-1])) or [""]
+    if max_width - len(lines[-1]) < min_width:
+        lines.append(_ROW_INDENT)
+    first, *more = wrap(row[-1], max_width - len(lines[-1])) or [""]
     indent = " " * len(lines[-1])
-    return [
-        line.rstrip() for line in (*lines[:-1], lines[-1] + first, *(indent + line for line in more)) if line.strip()
-    ]
+    lines[-1] += first
+    lines += [indent + line for line in more]
+    return [line.rstrip() for line in lines if line.strip()]
 
 
 def wrapped(text: str, indent: int) -> list[str]:
@@ -144,11 +147,11 @@ def wrapped(text: str, indent: int) -> list[str]:
     return wrap(text, width, min(indent, width // 2))
 
 
-def limited(items: Sequence[str], most: int | None) -> list[str]:
-    """Return the first `most` items, then a line with the number of the others. None: all items."""
-    if most is None or len(items) <= most:
+def limited(items: Sequence[str], max_items: int | None) -> list[str]:
+    """Return the first `max_items` items, then a line with the number of the others. None: all items."""
+    if max_items is None or len(items) <= max_items:
         return list(items)
-    return [*items[:most], f"... and {len(items) - most} more (--all shows them)"]
+    return [*items[:max_items], f"... and {len(items) - max_items} more (--all shows them)"]
 
 
 def bullets(items: Iterable[str]) -> list[str]:

@@ -89,7 +89,7 @@ def said(tmp_path, monkeypatch, capsys, front, certificates):
         except OrchestratorError as err:
             sys.stderr.write(explain(err))
         except Exception:  # noqa: BLE001
-            program._show(*sys.exc_info())
+            program._show_unexpected_error(*sys.exc_info())
         kept = "".join(p.read_text() for p in (tmp_path / "state").rglob("*") if p.is_file())
         return "".join(capsys.readouterr()) + kept
 

@@ -64,7 +64,7 @@ def shown(monkeypatch, tmp_path, capsys):
         try:
             raising()
         except BaseException:  # noqa: BLE001
-            program._show(*sys.exc_info())
+            program._show_unexpected_error(*sys.exc_info())
         return capsys.readouterr().err
 
     return caught

@@ -421,7 +421,7 @@ def test_long_lines_are_wrapped_and_indented():
 
 
 def test_names_and_rows_beyond_a_few_are_counted():
-    assert names(["a", "b", "c"], most=2) == "a, b and 1 more"
+    assert names(["a", "b", "c"], max_names=2) == "a, b and 1 more"
     assert limited(["a", "b", "c"], 2) == ["a", "b", "... and 1 more (--all shows them)"]
     assert limited(["a", "b", "c"], None) == ["a", "b", "c"]
     assert (count(1, "pod"), count(2, "pod"), count(0, "pod")) == ("1 pod", "2 pods", "0 pods")
