@@ -29,7 +29,7 @@ CONNECTION = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "
 #: Options that only affect what a command prints.
 DISPLAY = frozenset({"--output", "--verbose", "--log-format"})
 #: Options that select nodes. They are dropped if a suggestion lists its own nodes.
-_SELECTING = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
+_SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
@@ -86,21 +86,33 @@ class ParsedCommand:
 
     def text(self, program: str) -> str:
         """Return a line for a shell, without passwords."""
-        last = [a for a in self.arguments if not a.option and str(a.value).startswith("-") and a.value != "-"]
-        first = [a for a in self.arguments if a not in last]
-        typed = [*(word for a in first for word in a.words), *(["--"] if last else []), *(str(a.value) for a in last)]
-        words = [without_passwords(word) for word in typed]
-        return " ".join([program, *self.path, *map(shlex.quote, words)])
+        args: list[str] = []
+        after_separator: list[str] = []  # positional arguments that would be mistaken for options
+        for argument in self.arguments:
+            if not argument.option and _looks_like_option(str(argument.value)):
+                after_separator += argument.words
+            else:
+                args += argument.words
+        if after_separator:
+            args += ["--", *after_separator]
+        quoted = [shlex.quote(without_passwords(arg)) for arg in args]
+        return " ".join([program, *self.path, *quoted])
 
 
-def find_command(root: Any, words: Sequence[str]) -> tuple[Any, tuple[str, ...]]:
-    """Return the command or group that the first words name, and these words."""
-    path: tuple[str, ...] = ()
-    for word in words:
-        if word not in getattr(root, "commands", ()):
+def _looks_like_option(arg: str) -> bool:
+    return arg.startswith("-") and arg != "-"
+
+
+def find_command(root: Any, args: Sequence[str]) -> tuple[Any, tuple[str, ...]]:
+    """Return the command or group that `args` begin with, and its path, such as `("etcd", "status")`."""
+    command = root
+    path: list[str] = []
+    for arg in args:
+        if arg not in getattr(command, "commands", ()):
             break
-        root, path = root.commands[word], (*path, word)
-    return root, path
+        command = command.commands[arg]
+        path.append(arg)
+    return command, tuple(path)
 
 
 def option_names(command: Any) -> frozenset[str]:
@@ -108,19 +120,19 @@ def option_names(command: Any) -> frozenset[str]:
     return frozenset(p.opts[0] for p in command.params if p.param_type_name == "option")
 
 
-def with_trailing_command(root: Any, words: Sequence[str]) -> list[str]:
+def with_trailing_command(root: Any, args: Sequence[str]) -> list[str]:
     """Turn the words after `--` into the value of `--command`, if the command has that option and it is not given.
 
     The parser would mix them up with the arguments before `--`.
     """
-    if "--" not in words:
-        return list(words)
-    end = words.index("--")
-    command, _ = find_command(root, words)
-    is_given = any(word.partition("=")[0] == TRAILING_COMMAND for word in words[:end])
+    if "--" not in args:
+        return list(args)
+    end = args.index("--")
+    command, _ = find_command(root, args)
+    is_given = any(arg.partition("=")[0] == TRAILING_COMMAND for arg in args[:end])
     if is_given or TRAILING_COMMAND not in option_names(command):
-        return list(words)
-    return [*words[:end], f"{TRAILING_COMMAND}={shlex.join(words[end + 1 :])}"]
+        return list(args)
+    return [*args[:end], f"{TRAILING_COMMAND}={shlex.join(args[end + 1 :])}"]
 
 
 def root_command() -> Any:
@@ -128,41 +140,75 @@ def root_command() -> Any:
     return process.line.root if process.line else None
 
 
-def options_of(words: Sequence[str]) -> frozenset[str]:
+def options_of(args: Sequence[str]) -> frozenset[str]:
     """Return the options of the command that the first words name."""
-    return option_names(find_command(root_command(), words)[0])
+    return option_names(find_command(root_command(), args)[0])
 
 
-def parse(root: Any, words: Sequence[str]) -> ParsedCommand | None:
+def parse(root: Any, args: Sequence[str]) -> ParsedCommand | None:
     """Parse a command line. Return None if there is no such command, or the command would refuse the words."""
-    command, path = find_command(root, words)
+    command, path = find_command(root, args)
     if not path or (hasattr(command, "commands") and not command.invoke_without_command):
         return None
-    options = {name: p for p in command.params for name in (*p.opts, *p.secondary_opts) if name.startswith("-")}
+    arguments = _parse_arguments(command, args[len(path) :])
+    if arguments is None:
+        return None
+    parsed = ParsedCommand(path, tuple(arguments), option_names(command))
+    arities = [param.nargs for param in command.params if param.param_type_name == "argument"]
+    is_variadic = -1 in arities
+    return parsed if is_variadic or len(parsed.positional) <= sum(arities) else None
+
+
+def _parse_arguments(command: Any, args: Sequence[str]) -> list[Argument] | None:
+    """Parse what follows the command's name. Return None if an option is unknown or lacks its value."""
+    options = _options_by_name(command)
     arguments: list[Argument] = []
-    rest = list(words[len(path) :])
-    while rest:
-        word = rest.pop(0)
-        if word == "--":
-            arguments += [Argument("", value) for value in rest]
+    remaining = list(args)
+    while remaining:
+        arg = remaining.pop(0)
+        if arg == "--":
+            arguments += [Argument("", value) for value in remaining]
             break
-        if not word.startswith("-") or word == "-":
-            arguments.append(Argument("", word))
+        if not _looks_like_option(arg):
+            arguments.append(Argument("", arg))
             continue
-        name, attached = word[:2], word[2:]
-        if word.startswith("--"):
-            name, equals, attached = word.partition("=")
-            rest[:0] = [attached] if equals else ["client"] if name == "--dry-run" else []
-        elif attached:
-            rest.insert(0, f"-{attached}" if name in options and options[name].is_flag else attached)
-        if name not in options or not (options[name].is_flag or rest):
+        name, *attached = _split_option(arg, options)
+        remaining = attached + remaining
+        option = options.get(name)
+        if option is None:
             return None
-        option = options[name]
-        value = name in option.opts if option.is_flag else rest.pop(0)
+        value: str | bool
+        if option.is_flag:
+            value = name in option.opts  # False for the `--no-…` form
+        elif remaining:
+            value = remaining.pop(0)
+        else:
+            return None
         arguments.append(Argument(option.opts[0], value, name, repeatable=option.multiple))
-    room = [p.nargs for p in command.params if p.param_type_name == "argument"]
-    count = sum(not a.option for a in arguments)
-    return ParsedCommand(path, tuple(arguments), option_names(command)) if -1 in room or count <= sum(room) else None
+    return arguments
+
+
+def _options_by_name(command: Any) -> dict[str, Any]:
+    options = {}
+    for param in command.params:
+        for name in (*param.opts, *param.secondary_opts):
+            if name.startswith("-"):
+                options[name] = param
+    return options
+
+
+def _split_option(arg: str, options: dict[str, Any]) -> list[str]:
+    """Separate an option from what is attached to it, as in `--to=1.37`, `-ojson` and `-vy`."""
+    if arg == "--dry-run":
+        return [arg, "client"]
+    if arg.startswith("--"):
+        return arg.split("=", 1)
+    name, attached = arg[:2], arg[2:]
+    if not attached:
+        return [name]
+    if name in options and options[name].is_flag:
+        return [name, f"-{attached}"]
+    return [name, attached]
 
 
 @dataclass
@@ -192,15 +238,16 @@ class CommandLine:
         """
         from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
-        origin = self._origin()
+        origin = self._original_command()
         command = origin or self.typed
-        added = parse(self.root, (*command.path, *_split(flags))) if command else None
+        added = parse(self.root, (*command.path, *_split_flags(flags))) if command else None
         run = self.app.origin.run if self.app and self.app.origin else ""
         kind = run_kind(runs.kind_of(run))
-        undo = self.render(suggest.orchestrator("undo", run, *(["--abandon"] if kind.keeps_versions else [])))
+        undo_flags = ["--abandon"] if kind.keeps_versions else []
+        undo = self.render(suggest.orchestrator("undo", run, *undo_flags))
         if command is None or added is None:  # runs of 0.1.0 did not record their command
             return f"{undo}, then start it again with {' '.join(flags)}" if run and not origin else ""
-        line = command.with_options([*self._connection(command), *added.arguments]).text(self._program(command))
+        line = command.with_options([*self._connection_options(command), *added.arguments]).text(self._program(command))
         return f"{undo} && {line}" if origin and kind.undo else line
 
     def render(self, suggestion: suggest.Suggestion) -> str:
@@ -212,9 +259,9 @@ class CommandLine:
         if not path or "--help" in words:
             return f"{self.program} {shlex.join(words)}"
         parsed = parse(self.root, words) or ParsedCommand(path, (), option_names(command))
-        inherited = self._inherited(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
+        inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
         present = {argument.option for argument in parsed.arguments}.union(words)
-        missing = [a for a in (*inherited, *self._connection(parsed)) if a.option not in present]
+        missing = [a for a in (*inherited, *self._connection_options(parsed)) if a.option not in present]
         missing = [a for a in missing if a.option != "--from" or a.value not in parsed.positional]
         added = replace(parsed, arguments=()).with_options(missing).arguments
         end = words.index("--") if "--" in words else len(words)
@@ -224,42 +271,52 @@ class CommandLine:
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""
         plain = ParsedCommand((), (), frozenset({"--kubeconfig", "--context"}))
-        return plain.with_options(self._connection(plain)).text(self._program(plain, "kubectl"))
+        return plain.with_options(self._connection_options(plain)).text(self._program(plain, "kubectl"))
 
-    def _inherited(self, named: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
-        """Return the typed options that also belong to `named`, if `named` repeats the typed command.
+    def _inherited_options(self, suggested: ParsedCommand, dropped: Sequence[str]) -> list[Argument]:
+        """Return the typed options that also belong to `suggested`, if `suggested` repeats the typed command.
 
         `--yes` is left out, because the question is a different one now.
         """
-        typed = self._origin() or self.typed
-        if typed is None or typed.path != named.path:
+        typed = self._original_command() or self.typed
+        if typed is None or typed.path != suggested.path:
             return []
-        ours, theirs = typed.positional, named.positional
-        selected = bool(theirs) and any(a.option in _SELECTING for a in typed.arguments)
-        if not selected and not (set(theirs) <= set(ours) and bool(theirs) == bool(ours)):
+        if suggested.positional:
+            uses_selector = any(a.option in _SELECTION_OPTIONS for a in typed.arguments)
+            has_same_targets = uses_selector or set(suggested.positional) <= set(typed.positional)
+        else:
+            has_same_targets = not typed.positional
+        if not has_same_targets:
             return []
-        left_out = {"", "--yes", *(_SELECTING if theirs else ()), *(a.option for a in named.arguments)}
-        left_out.update(dropped)
-        return [a for a in typed.arguments if a.option not in left_out]
+        excluded = {"--yes", *dropped, *(a.option for a in suggested.arguments)}
+        if suggested.positional:
+            excluded |= _SELECTION_OPTIONS
+        return [a for a in typed.arguments if a.option and a.option not in excluded]
 
-    def _origin(self) -> ParsedCommand | None:
+    def _original_command(self) -> ParsedCommand | None:
         """Return the command that started the run which is being resumed or undone, if the run recorded it."""
         origin = self.app.origin if self.app else None
         return parse(self.root, tuple(origin.meta.get("command") or ())) if origin else None
 
-    def _connection(self, command: ParsedCommand) -> list[Argument]:
+    def _connection_options(self, command: ParsedCommand) -> list[Argument]:
         """Return the options that lead `command` to the cluster, the hosts and the backups of this command line."""
         typed = self.typed.arguments if self.typed else ()
         arguments = [a for a in typed if a.option in CONNECTION]
+        # A repeatable --to is a backup destination, which other commands read with --from.
         arguments += [
             Argument("--from", a.value, repeatable=True) for a in typed if a.option == "--to" and a.repeatable
         ]
         if self.app and self.app.settings.ssh and not self.settings.get("ORCHESTRATOR_SSH"):
             arguments.append(Argument("--ssh", value=True))
         choice = self._choice()
-        if choice and not self._value_of("--kubeconfig") and len(choice.files) == 1 and _unusual(choice):
+        if (
+            choice
+            and not self._value_of("--kubeconfig")
+            and len(choice.files) == 1
+            and _overrides_default_kubeconfig(choice)
+        ):
             arguments.append(Argument("--kubeconfig", str(choice.files[0])))
-        if choice and not self._value_of("--context") and choice.files and self._ambiguous:
+        if choice and not self._value_of("--context") and choice.files and self._has_several_contexts:
             arguments.append(Argument("--context", choice.context))
         ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION.index(a.option))
         return [a for a in ordered if a.option in command.options]
@@ -267,7 +324,7 @@ class CommandLine:
     def _program(self, command: ParsedCommand, program: str = "") -> str:
         """Return the program, with KUBECONFIG in front if it lists several files, which no flag accepts."""
         choice = self._choice() if "--kubeconfig" in command.options else None
-        if choice is None or len(choice.files) < 2 or not _unusual(choice):
+        if choice is None or len(choice.files) < 2 or not _overrides_default_kubeconfig(choice):
             return program or self.program
         return f"KUBECONFIG={shlex.quote(os.pathsep.join(map(str, choice.files)))} {program or self.program}"
 
@@ -276,10 +333,10 @@ class CommandLine:
 
     def _choice(self) -> Choice | None:
         """Return the kubeconfig and context in use. An open connection takes precedence: the files may have changed."""
-        return self.app.session.choice if self.app and self.app.connected else self._chosen
+        return self.app.session.choice if self.app and self.app.connected else self._choice_from_files
 
     @cached_property
-    def _chosen(self) -> Choice | None:
+    def _choice_from_files(self) -> Choice | None:
         from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
         if self.typed is None or "--context" not in self.typed.options:
@@ -289,7 +346,7 @@ class CommandLine:
         return None
 
     @cached_property
-    def _ambiguous(self) -> bool:
+    def _has_several_contexts(self) -> bool:
         """Whether the kubeconfig has other contexts, so that the default may change."""
         from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
 
@@ -298,7 +355,7 @@ class CommandLine:
         return False
 
 
-def _unusual(choice: Choice) -> bool:
+def _overrides_default_kubeconfig(choice: Choice) -> bool:
     """Whether a command without `--kubeconfig` could go to the cluster of ~/.kube/config instead."""
     with contextlib.suppress(*_UNREADABLE):
         usual = Path.home() / ".kube" / "config"
@@ -306,13 +363,13 @@ def _unusual(choice: Choice) -> bool:
     return False
 
 
-def _split(flags: Sequence[str]) -> list[str]:
+def _split_flags(flags: Sequence[str]) -> list[str]:
     """Split flags such as `--accept no-spare` into words."""
     return [word for flag in flags for word in (flag.split(" ", 1) if flag.startswith("-") else [flag])]
 
 
 class Process:
-    """This process."""
+    """Holds the command line of this process, for code that suggests commands or reads settings."""
 
     line: CommandLine | None = None  # None in tests of single parts
 

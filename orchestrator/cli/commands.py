@@ -59,7 +59,7 @@ class Group(TyperGroup):
         """Return the names of the commands, without the hidden aliases."""
         if not self._group:
             return [name for names in _HEADINGS.values() for name in names]
-        return [_last_word(command) for command in _below(self._group) if not command.hidden]
+        return [_last_word(command) for command in _commands_in(self._group) if not command.hidden]
 
     def format_help_text(self, ctx: Any, formatter: Any) -> None:
         """Write the description and the examples."""
@@ -67,7 +67,9 @@ class Group(TyperGroup):
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the commands under their headings, then the options."""
-        summaries = {_last_word(command): command.summary for command in _below(self._group) if not command.hidden}
+        summaries = {
+            _last_word(command): command.summary for command in _commands_in(self._group) if not command.hidden
+        }
         longest = max(map(len, summaries))
         headings = {"Commands": tuple(summaries)} if self._group else _HEADINGS
         for heading, names in headings.items():
@@ -77,23 +79,23 @@ class Group(TyperGroup):
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         """Return the command as lists show it: the name and the summary."""
-        found = _find(self._group, cmd_name)
-        return TyperCommand(cmd_name, short_help=found.summary) if found else None
+        command = _find(self._group, cmd_name)
+        return TyperCommand(cmd_name, short_help=command.summary) if command else None
 
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         """Return the command that is to run, and its arguments."""
         unknown = args[0] not in self.commands and not ctx.resilient_parsing
-        if unknown and (meant := _similar_commands(self._group, args[0])):
+        if unknown and (similar := _similar_commands(self._group, args[0])):
             # Only the names: a line that could be pasted would lack the user's --context.
-            choices = " or ".join(f'"{name}"' for name in meant)
+            choices = " or ".join(f'"{name}"' for name in similar)
             raise BadUsage(f'no such command "{args[0]}"', remedy=f"did you mean {choices}?")
         name, _, rest = super().resolve_command(ctx, args)
         return name, self.commands[name] if name else None, rest
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments of the group. Without any, it shows its help, unless it is also a command."""
-        complete = args or ctx.resilient_parsing or self.invoke_without_command
-        return super().parse_args(ctx, args if complete else ["--help"])
+        can_run = args or ctx.resilient_parsing or self.invoke_without_command
+        return super().parse_args(ctx, args if can_run else ["--help"])
 
 
 class _Commands(Mapping[str, Any]):
@@ -106,25 +108,33 @@ class _Commands(Mapping[str, Any]):
         command = _find(self._group, name)
         if command is None:
             raise KeyError(name)
-        own = _imported(command.function) if command.function else TyperCommand(name, help=f"{command.summary}.")
+        declared = (
+            _import_command(command.function) if command.function else TyperCommand(name, help=f"{command.summary}.")
+        )
         if not command.group:
-            return own
+            return declared
         return Group(
-            name=name, group=command.name, help=own.help, extras=getattr(own, "extras", None), params=own.params,
-            callback=own.callback, invoke_without_command=bool(command.function), rich_markup_mode=None,
-        )  # fmt: skip
+            name=name,
+            group=command.name,
+            help=declared.help,
+            extras=getattr(declared, "extras", None),
+            params=declared.params,
+            callback=declared.callback,
+            invoke_without_command=bool(command.function),
+            rich_markup_mode=None,
+        )
 
     def __contains__(self, name: object) -> bool:
         return _find(self._group, str(name)) is not None
 
     def __iter__(self) -> Iterator[str]:
-        return (_last_word(command) for command in _below(self._group))
+        return (_last_word(command) for command in _commands_in(self._group))
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
 
-def _below(group: str) -> Iterator[Command]:
+def _commands_in(group: str) -> Iterator[Command]:
     """Yield the commands of a group; "" is the program."""
     commands = (command for feature in features() for command in feature.commands)
     return (command for command in commands if command.name.rpartition(" ")[0] == group)
@@ -145,10 +155,10 @@ def _last_word(command: Command) -> str:
 
 
 def _find(group: str, name: str) -> Command | None:
-    return next((command for command in _below(group) if _last_word(command) == name), None)
+    return next((command for command in _commands_in(group) if _last_word(command) == name), None)
 
 
 @cache
-def _imported(function: str) -> Any:
+def _import_command(function: str) -> Any:
     """Return the command that `module:function` declares."""
     return get_command(load(function))

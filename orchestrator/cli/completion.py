@@ -19,22 +19,22 @@ def nodes(kubeconfig: Path | None, context: str | None, incomplete: str) -> list
     """List the nodes whose names begin with `incomplete`, also as `node/NAME`."""
     settings = ConnectionSettings(str(kubeconfig) if kubeconfig else None, context, retry_timeout_s=RETRY_TIMEOUT_S)
     prefix = "node/" if incomplete.startswith("node/") else ""
-    return _beginning(incomplete, lambda: (prefix + n.name for n in App(settings, NullSink()).reader.nodes()))
+    return _matching(incomplete, lambda: (prefix + n.name for n in App(settings, NullSink()).reader.nodes()))
 
 
 def contexts(kubeconfig: Path | None, incomplete: str) -> list[str]:
     """List the contexts that begin with `incomplete`."""
-    return _beginning(incomplete, lambda: files.contexts(str(kubeconfig) if kubeconfig else None))
+    return _matching(incomplete, lambda: files.contexts(str(kubeconfig) if kubeconfig else None))
 
 
 def run_ids(incomplete: str) -> list[str]:
     """List the runs whose IDs begin with `incomplete`, newest first."""
-    return _beginning(incomplete, lambda: (run.id for run in runs.listing()))
+    return _matching(incomplete, lambda: (run.id for run in runs.listing()))
 
 
-def _beginning(incomplete: str, words: Callable[[], Iterable[str]]) -> list[str]:
-    """Return the words that begin with `incomplete`; none after an error."""
+def _matching(incomplete: str, list_names: Callable[[], Iterable[str]]) -> list[str]:
+    """Return the names that begin with `incomplete`; none after an error."""
     try:
-        return [word for word in words() if word.startswith(incomplete)]
+        return [name for name in list_names() if name.startswith(incomplete)]
     except Exception:  # noqa: BLE001  such as an invalid kubeconfig, or an unreadable home
         return []

@@ -34,13 +34,14 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
         "quiet": quiet,
         "verbose": common.verbose,
         "dry_run": DryRun(common.dry_run.value),
-        "service_hosts": _listed("ORCHESTRATOR_SERVICE_HOSTS"),
-        "service_units": _listed("ORCHESTRATOR_SERVICE_UNITS"),
-        "backup_recipients": _listed("ORCHESTRATOR_BACKUP_RECIPIENTS"),
+        "service_hosts": _list_setting("ORCHESTRATOR_SERVICE_HOSTS"),
+        "service_units": _list_setting("ORCHESTRATOR_SERVICE_UNITS"),
+        "backup_recipients": _list_setting("ORCHESTRATOR_BACKUP_RECIPIENTS"),
     }
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
-    known = ConnectionSettings(kubeconfig, common.context, **(values | settings))
-    asks, line = attended(), command_line.process.line
+    connection_settings = ConnectionSettings(kubeconfig, common.context, **(values | settings))
+    is_interactive = attended()
+    line = command_line.process.line
     progress = NullSink() if quiet else sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
     if common.detach:
         from orchestrator.cli.detach import DetachingSink  # noqa: PLC0415  only for this flag
@@ -48,11 +49,11 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
         progress = DetachingSink(progress, common.output)
     make_app = line.make_app if line and line.make_app is not None else App
     app = make_app(
-        known,
+        connection_settings,
         progress,
-        confirm if asks else None,
+        confirm if is_interactive else None,
         event_notice if common.log_format is LogFormat.JSON else getattr(progress, "notice", notice),
-        secret if asks else None,
+        secret if is_interactive else None,
         command=line.words if line else (),
     )
     if line:
@@ -60,7 +61,7 @@ def application(common: Common, *, quiet: bool = False, live: bool = True, **set
     return app
 
 
-def _listed(variable: str) -> tuple[str, ...]:
+def _list_setting(variable: str) -> tuple[str, ...]:
     """Return a list setting that has no flag. The environment variable wins over the file."""
     if variable in os.environ:
         return tuple(os.environ[variable].replace(",", " ").split())
@@ -98,7 +99,8 @@ def event_notice(text: str) -> None:
 
 def confirm(plan: Plan) -> bool:
     """Ask on the terminal. A plan that affects a whole cluster is confirmed by typing the cluster's name."""
-    return ask_to_proceed(next((name for s in plan.steps() if (name := s.params.cluster_name)), ""))
+    cluster_names = (step.params.cluster_name for step in plan.steps() if step.params.cluster_name)
+    return ask_to_proceed(next(cluster_names, ""))
 
 
 def ask_to_proceed(name: str = "") -> bool:

@@ -51,6 +51,7 @@ Target = Annotated[
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why. Your colleagues see it in status.")]
 EXITS = {20: "It has finished, or was abandoned"}
 
+#: A rollout's name, followed by a hash.
 _ROLLOUT_KEY = re.compile(r"[a-z0-9-]*-[0-9a-f]{8}")
 _MAX_REASON = 500
 _ROLLOUT_EFFECTS = {
@@ -60,7 +61,7 @@ _ROLLOUT_EFFECTS = {
 }
 
 
-def decide(state: HoldState, target: str, reason: str, several: FleetFlags, common: Common) -> None:
+def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, common: Common) -> None:
     """Store a decision, and say what follows from it. Without a `target`, it is about the cluster."""
     if len(reason) > _MAX_REASON:
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
@@ -69,11 +70,11 @@ def decide(state: HoldState, target: str, reason: str, several: FleetFlags, comm
     decision = partial(Hold, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
     if key := _rollout_key(target):
         subject = key
-        if state is HoldState.ABANDONED and not several.given and _has_left_fleet(app, key, common):
+        if state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
             lines = _abandon_in_removed_cluster(app, decision(key))
         else:
-            lines = _decide_rollout(decision(key), _clusters_of(key, several, common))
-    elif several.given:
+            lines = _decide_rollout(decision(key), _clusters_of(key, fleet_flags, common))
+    elif fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
     else:
         subject = _find_run(app, target, state)
@@ -93,20 +94,21 @@ def decide(state: HoldState, target: str, reason: str, several: FleetFlags, comm
 def _find_run(app: App, target: str, state: HoldState) -> str:
     """Return the run that is meant, and connect to its cluster. Without a `target`, it is the one with the lock."""
     try:
-        known = journal.read(runs.directory(runs.resolve(target)))
+        contents = journal.read(runs.directory(runs.resolve(target)))
     except BadUsage as err:  # it may be a colleague's, or a Job's
-        lease, held = app.read_lease(), in_force(app.records.read(), CLUSTER)
-        visible = [each.run for each in (lease, held) if each and each.run]
-        if target and target not in visible:
+        lease = app.read_lease()
+        hold = in_force(app.records.read(), CLUSTER)
+        cluster_runs = [each.run for each in (lease, hold) if each and each.run]
+        if target and target not in cluster_runs:
             raise BadUsage(str(err), remedy=_unknown_run_hint(target, err)) from err
-        return target or next(iter(visible), "")
-    if known.ended and state is not HoldState.CONTINUED:
+        return target or next(iter(cluster_runs), "")
+    if contents.ended and state is not HoldState.CONTINUED:
         raise Refused(
-            f"run {known.run} has already finished", remedy=f"to list the runs: {suggest.orchestrator('runs')}"
+            f"run {contents.run} has already finished", remedy=f"to list the runs: {suggest.orchestrator('runs')}"
         )
-    app.use_cluster_of_run(known)
-    playbook, _ = known.meta.get(runs.PLAYBOOK) or ("", "")
-    return str(playbook or known.run)
+    app.use_cluster_of_run(contents)
+    playbook, _ = contents.meta.get(runs.PLAYBOOK) or ("", "")
+    return str(playbook or contents.run)
 
 
 def _unknown_run_hint(target: str, err: BadUsage) -> str:
@@ -126,28 +128,45 @@ def _has_safe_point(run: str) -> bool:
 
 
 def _decide_cluster(app: App, hold: Hold) -> list[str]:
+    """Store or lift the hold on a cluster, and return the lines to show."""
     records = app.records.read()
-    earlier = hold_of(records, CLUSTER)
-    rollouts = list(dict.fromkeys(mark.key for mark in marks_in(records) if is_open(mark, records)))
     if hold.stops:
-        lines = [f"Maintenance of {app.cluster_label} is on hold. Backups and repairs still work."]
-        if earlier and earlier.stops:
-            lines.append(f"It was already {earlier}")
-        if hold.run:
-            effect = "pauses before its next node" if _has_safe_point(hold.run) else "has no safe point, and finishes"
-            lines.append(f"Run {hold.run} {effect}.")
-        lines += [f"To hold the rollout in other clusters too: {suggest.orchestrator('hold', key)}" for key in rollouts]
-        lines.append(f"To lift the hold: {hold.continuing}")
+        lines = _describe_hold(app.cluster_label, hold, records)
     else:
-        was_held = earlier is not None and earlier.stops
-        lines = [f"Maintenance of {app.cluster_label} {'may continue' if was_held else 'is not on hold'}."]
-        if earlier and was_held and earlier.run and not in_force(records, earlier.run):
-            lines.append(
-                f"If its run has paused, resume it where it ran: {suggest.orchestrator('resume', earlier.run)}"
-            )
-        held = filter(None, (in_force(records, key) for key in rollouts))
-        lines += [f"A rollout is still on hold. To lift that: {each.continuing}" for each in held]
-    app.records.update(lambda now: with_hold(following(hold, hold_of(now, CLUSTER)), now))
+        lines = _describe_lifted_hold(app.cluster_label, records)
+    app.records.update(lambda current: with_hold(following(hold, hold_of(current, CLUSTER)), current))
+    return lines
+
+
+def _open_rollout_keys(records: Records) -> list[str]:
+    return list(dict.fromkeys(mark.key for mark in marks_in(records) if is_open(mark, records)))
+
+
+def _describe_hold(cluster: str, hold: Hold, records: Records) -> list[str]:
+    lines = [f"Maintenance of {cluster} is on hold. Backups and repairs still work."]
+    earlier = hold_of(records, CLUSTER)
+    if earlier and earlier.stops:
+        lines.append(f"It was already {earlier}")
+    if hold.run:
+        effect = "pauses before its next node" if _has_safe_point(hold.run) else "has no safe point, and finishes"
+        lines.append(f"Run {hold.run} {effect}.")
+    rollouts = _open_rollout_keys(records)
+    lines += [f"To hold the rollout in other clusters too: {suggest.orchestrator('hold', key)}" for key in rollouts]
+    lines.append(f"To lift the hold: {hold.continuing}")
+    return lines
+
+
+def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
+    earlier = hold_of(records, CLUSTER)
+    if earlier and earlier.stops:
+        lines = [f"Maintenance of {cluster} may continue."]
+        if earlier.run and not in_force(records, earlier.run):
+            resume = suggest.orchestrator("resume", earlier.run)
+            lines.append(f"If its run has paused, resume it where it ran: {resume}")
+    else:
+        lines = [f"Maintenance of {cluster} is not on hold."]
+    rollout_holds = [in_force(records, key) for key in _open_rollout_keys(records)]
+    lines += [f"A rollout is still on hold. To lift that: {hold.continuing}" for hold in rollout_holds if hold]
     return lines
 
 
@@ -168,29 +187,29 @@ def _abandon_run(app: App, hold: Hold) -> list[str]:
 # ---- rollouts -------------------------------------------------------------------------------------------------------
 
 
-def _own_rollouts() -> list[runs.RunSummary]:
+def _local_rollouts() -> list[runs.RunSummary]:
     return [run for run in runs.listing() if runs.kind_of(run.id) == runs.ROLLOUT_KIND and run.rollout]
 
 
 def _rollout_key(target: str) -> str:
     """Return the key of the rollout that `target` refers to; "" if it refers to something else."""
-    own = _own_rollouts()
+    rollouts = _local_rollouts()
     if target == runs.ROLLOUT_KIND:
-        keys = list(dict.fromkeys(run.rollout for run in own if run.open))
+        keys = list(dict.fromkeys(run.rollout for run in rollouts if run.open))
         if len(keys) > 1:
             raise BadUsage(f"{len(keys)} rollouts are unfinished", remedy=f"pass one of: {', '.join(keys)}")
         if keys:
             return keys[0]
     with suppress(BadUsage):
-        found = runs.resolve(target)
-        return next((run.rollout for run in own if run.id == found), "")
+        run_id = runs.resolve(target)
+        return next((run.rollout for run in rollouts if run.id == run_id), "")
     return target if _ROLLOUT_KEY.fullmatch(target) else ""
 
 
-def _clusters_of(key: str, several: FleetFlags, common: Common) -> list[FleetCluster]:
+def _clusters_of(key: str, fleet_flags: FleetFlags, common: Common) -> list[FleetCluster]:
     """Return the clusters to tell: the selected ones, else those of the rollout's fleet file, else the current one."""
-    if several.given:
-        return several.clusters(common)
+    if fleet_flags.given:
+        return fleet_flags.clusters(common)
     try:
         listed = [] if common.context else _fleet_of(key, common)
     except BadUsage as err:  # a broken fleet file must not prevent a hold
@@ -201,7 +220,7 @@ def _clusters_of(key: str, several: FleetFlags, common: Common) -> list[FleetClu
 
 def _fleet_of(key: str, common: Common) -> list[FleetCluster]:
     """Return the clusters that the rollout's fleet file lists now; [] if this machine has never called it."""
-    started = next(runs.journals(run for run in _own_rollouts() if run.rollout == key), None)
+    started = next(runs.journals(run for run in _local_rollouts() if run.rollout == key), None)
     typed = command_line.parse(command_line.root_command(), started.meta["command"]) if started else None
     if typed is None:
         return []
@@ -217,7 +236,7 @@ def _has_left_fleet(app: App, key: str, common: Common) -> bool:
     with suppress(OrchestratorError):
         listed = [cluster.context for cluster in _fleet_of(key, common)]
         if listed and common.context not in listed:
-            return any(mark.key == key for mark in marks_in(app.records.read()))
+            return _includes_rollout(app.records.read(), key)
     return False
 
 
@@ -229,12 +248,18 @@ def _abandon_in_removed_cluster(app: App, hold: Hold) -> list[str]:
     ]
 
 
+def _includes_rollout(records: Records, key: str) -> bool:
+    return any(mark.key == key for mark in marks_in(records))
+
+
 def _is_finished_in(records: Records, key: str) -> bool:
     return any(mark.key == key and mark.rollout_state == "finished" for mark in marks_in(records))
 
 
 def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
-    key, by_name = hold.subject, {cluster.name: cluster for cluster in clusters}
+    """Store a decision in the rollout's clusters, and on this machine if it runs here. Return the lines to show."""
+    key = hold.subject
+    by_name = {cluster.name: cluster for cluster in clusters}
     is_local = (runs.rollouts() / key).is_dir()
 
     def read(name: str) -> Records:
@@ -246,11 +271,11 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
             store.update(partial(with_hold, hold))
 
     answers = attempt_all(by_name, read)
-    found = {each.item: each.value or {} for each in answers if not each.error}
-    earlier = latest([local_hold(key), *(hold_of(records, key) for records in found.values())])
+    cluster_records = {each.item: each.value or {} for each in answers if not each.error}
+    earlier = latest([local_hold(key), *(hold_of(records, key) for records in cluster_records.values())])
     if earlier and earlier.state is HoldState.ABANDONED and hold.state is not HoldState.ABANDONED:
         raise Refused(f"rollout {key} was {earlier}", remedy="to start it over, add --rollout NAME to its play command")
-    if hold.stops and by_name and all(_is_finished_in(found.get(name, {}), key) for name in by_name):
+    if hold.stops and by_name and all(_is_finished_in(cluster_records.get(name, {}), key) for name in by_name):
         raise Refused(
             f"rollout {key} has already finished in {names(list(by_name))}",
             remedy="if it has other clusters, select them with --fleet FILE",
@@ -258,16 +283,18 @@ def _decide_rollout(hold: Hold, clusters: Sequence[FleetCluster]) -> list[str]:
     hold = following(hold, earlier)
     if is_local:
         save_local_hold(hold)
-    members = [name for name, records in found.items() if is_local or any(m.key == key for m in marks_in(records))]
+    members = [name for name, records in cluster_records.items() if is_local or _includes_rollout(records, key)]
     failures = {each.item: each.error for each in answers if each.error}
     failures |= {each.item: each.error for each in attempt_all(members, write) if each.error}
-    told = [name for name in members if name not in failures]
-    if not told and not is_local:
+    updated = [name for name in members if name not in failures]
+    if not updated and not is_local:
         remedy = f"to list a cluster's rollouts: {suggest.orchestrator('status')}"
         raise merge_errors([*failures.values()] or [BadUsage(f'rollout "{key}" not found', remedy=remedy)])
     for name, error in failures.items():
         warn(f"warning: {name} was not told: {error}")
     lines = [f"Rollout {key} {_ROLLOUT_EFFECTS[hold.state]}"]
     if hold.stops and not is_local and len(clusters) == 1:
-        lines.append(f"Only {names(told)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
-    return [*lines, f"To lift the hold: {hold.continuing}"] if hold.state is HoldState.HELD else lines
+        lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
+    if hold.state is HoldState.HELD:
+        lines.append(f"To lift the hold: {hold.continuing}")
+    return lines

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from pathlib import Path
 from typing import Annotated, Any, get_type_hints
 
@@ -16,7 +16,17 @@ from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.paths import user_directory
 
-_CHANGES = ("owner", "dry_run", "yes")
+
+@dataclass(frozen=True, slots=True)
+class _OptionGroup:
+    """A dataclass parameter of a command, whose fields are options."""
+
+    dataclass_type: Any
+    field_names: list[str]
+
+    def build(self, values: Mapping[str, Any]) -> Any:
+        """Create the dataclass from the values of all options."""
+        return self.dataclass_type(**{name: values[name] for name in self.field_names})
 
 
 def command(
@@ -39,43 +49,49 @@ def command(
     `exits` adds to the exit codes that follow from these flags; None removes one. An option's `rich_help_panel` is its
     heading in the help, and its long names after the first are hidden aliases.
     """
-    left_out = {*(() if output else ["output"]), *(() if ssh else ["ssh"]), *(() if changes else _CHANGES)}
-    left_out |= set() if window else {"window"}
-    left_out |= set() if window or detach else {"detach"}
+    has_option = {
+        "output": output,
+        "ssh": ssh,
+        "owner": changes,
+        "dry_run": changes,
+        "yes": changes,
+        "window": window,
+        "detach": window or detach,
+    }
 
     def declare(function: Callable[..., None]) -> typer.Typer:
         parameters: dict[str, inspect.Parameter] = {}
-        groups: dict[str, tuple[Any, list[str]]] = {}
+        groups: dict[str, _OptionGroup] = {}
         signature = inspect.signature(function, eval_str=True)
         for parameter in signature.parameters.values():
             if is_dataclass(parameter.annotation):
-                options = [p for p in _options_of(parameter.annotation) if p.name not in left_out]
-                groups[parameter.name] = parameter.annotation, [p.name for p in options]
+                options = [p for p in _options_of(parameter.annotation) if has_option.get(p.name, True)]
+                groups[parameter.name] = _OptionGroup(parameter.annotation, [p.name for p in options])
             else:
                 options = [parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)]
             for option in options:
                 parameters.setdefault(option.name, option)
-        files = [_CONFIG, _INVENTORY] if settings else []
+        settings_options = [_CONFIG, _INVENTORY] if settings else []
 
-        def called(**values: Any) -> None:
+        def wrapper(**values: Any) -> None:
             if values.get("detach"):
                 from orchestrator.cli.detach import run_detached  # noqa: PLC0415  only for this flag
 
                 run_detached()
-            grouped = {name: kind(**{key: values[key] for key in keys}) for name, (kind, keys) in groups.items()}
-            function(**{name: grouped[name] if name in groups else values[name] for name in signature.parameters})
+            values |= {name: group.build(values) for name, group in groups.items()}
+            function(**{name: values[name] for name in signature.parameters})
 
-        called.__name__ = function.__name__
-        called.__doc__ = function.__doc__
-        _set_parameters(called, [*parameters.values(), *files])
+        wrapper.__name__ = function.__name__
+        wrapper.__doc__ = function.__doc__
+        _set_parameters(wrapper, [*parameters.values(), *settings_options])
         app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
-        codes = exit_codes(cluster="kubeconfig" in parameters, ssh=ssh, changes=changes, own=exits or {})
+        codes = exit_codes(cluster="kubeconfig" in parameters, ssh=ssh, changes=changes, overrides=exits or {})
 
         class DeclaredCommand(LaidOutCommand):
             extras = HelpExtras(examples, codes)
 
         # Without a map of its own, the command `help` would get the default of the group's flag `--help`.
-        app.command(cls=DeclaredCommand, context_settings={"default_map": {}})(called)
+        app.command(cls=DeclaredCommand, context_settings={"default_map": {}})(wrapper)
         return app
 
     return declare
@@ -110,18 +126,18 @@ def _read_settings(context: typer.Context, value: str | None) -> None:
     path = Path(value) if value else None
     context.meta[__name__] = path
     if path:
-        _use(context, path)
+        _apply_settings(context, path)
 
 
-def _read_own_settings(context: typer.Context, value: str | None) -> None:
-    """Do the same for the old name of the option. Without either, use this user's own file."""
+def _read_inventory_or_default(context: typer.Context, value: str | None) -> None:
+    """Read the file of `--inventory`, the old name of `--config`. Without either option, read the default file."""
     _read_settings(context, value)
     path = settings_path()
     if not context.resilient_parsing and not context.meta[__name__] and path.exists():
-        _use(context, path)
+        _apply_settings(context, path)
 
 
-def _use(context: typer.Context, path: Path) -> None:
+def _apply_settings(context: typer.Context, path: Path) -> None:
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import; most users have no such file
 
     values = settings_file.settings(path)
@@ -159,7 +175,7 @@ _INVENTORY = _parameter(
         str | None,
         typer.Option(
             "--inventory", metavar="FILE", envvar="ORCHESTRATOR_INVENTORY", is_eager=True, hidden=True,
-            callback=_read_own_settings, help="The old name of --config.",
+            callback=_read_inventory_or_default, help="The old name of --config.",
         ),
     ],
 )  # fmt: skip

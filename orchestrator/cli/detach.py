@@ -41,26 +41,26 @@ def run_detached() -> None:
         _pipes.append(int(pipe))
         return
     line = command_line.process.line
-    reading, writing = os.pipe()
-    os.set_inheritable(writing, True)  # noqa: FBT003  as above
+    read_fd, write_fd = os.pipe()
+    os.set_inheritable(write_fd, True)  # noqa: FBT003  as above
     child = subprocess.Popen(  # noqa: TID251  it has to outlive this process
         own_command(*(line.words if line else ())),
-        env={**os.environ, _PIPE: str(writing)},
+        env={**os.environ, _PIPE: str(write_fd)},
         start_new_session=True,
         close_fds=False,  # such as that of `--kubeconfig <(…)`
     )
-    os.close(writing)
+    os.close(write_fd)
 
-    def pass_on(number: int, _frame: object) -> None:
+    def forward_signal(number: int, _frame: object) -> None:
         with suppress(ProcessLookupError):
             os.killpg(child.pid, number)
 
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, pass_on)
-    with os.fdopen(reading, "rb") as reports:
+        signal.signal(number, forward_signal)
+    with os.fdopen(read_fd, "rb") as reports:
         has_started = bool(reports.read(1))
     code = 0 if has_started else child.wait()
-    raise typer.Exit(code if code >= 0 else 128 - code)
+    raise typer.Exit(code if code >= 0 else 128 - code)  # -N means signal N, which shells report as 128 + N
 
 
 def detach(run: str, output: Output) -> None:
@@ -83,12 +83,12 @@ def detach(run: str, output: Output) -> None:
     with suppress(OutputClosed, OutputFailed):
         show(output, document, "\n".join(lines))
     settle()
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    for source, stream in ((nothing, sys.stdin), (log, sys.stdout), (log, sys.stderr)):
+    devnull = os.open(os.devnull, os.O_RDONLY)
+    for source, stream in ((devnull, sys.stdin), (log, sys.stdout), (log, sys.stderr)):
         os.dup2(source, stream.fileno())
     with suppress(OSError):  # the first process was killed
         os.write(pipe, b"\n")
-    for descriptor in (nothing, log, pipe):
+    for descriptor in (devnull, log, pipe):
         os.close(descriptor)
 
 

@@ -17,8 +17,8 @@ MEANINGS: Mapping[int, str] = {
 }
 
 
-def exit_codes(*, cluster: bool, ssh: bool, changes: bool, own: Mapping[int, str | None]) -> dict[int, str]:
-    """Return the exit codes of a command. `own` adds and rewords codes, and removes those whose meaning is None."""
+def exit_codes(*, cluster: bool, ssh: bool, changes: bool, overrides: Mapping[int, str | None]) -> dict[int, str]:
+    """Return the exit codes of a command. `overrides` adds and rewords codes; a meaning of None removes one."""
     codes = [0, 2]
     if cluster:
         codes.append(12)
@@ -26,5 +26,5 @@ def exit_codes(*, cluster: bool, ssh: bool, changes: bool, own: Mapping[int, str
         codes.append(11)
     if changes:
         codes += [3, 20, 21, 30, 130]
-    meanings = {**{code: MEANINGS[code] for code in codes}, **own}
+    meanings = {**{code: MEANINGS[code] for code in codes}, **overrides}
     return {code: meaning for code, meaning in sorted(meanings.items()) if meaning}

@@ -36,7 +36,9 @@ PANEL = "Several clusters"
 #: How many child processes run at the same time. Each connects to all hosts of its cluster.
 PROCESSES = 8
 #: The options that a child does not inherit.
-_OF_FLEET = frozenset({"--fleet", "--contexts", "--output", "--kubeconfig", "--config", "--inventory", "--log-format"})
+_NOT_INHERITED = frozenset(
+    {"--fleet", "--contexts", "--output", "--kubeconfig", "--config", "--inventory", "--log-format"}
+)
 
 FleetFile = Annotated[
     Path | None, typer.Option("--fleet", metavar="FILE", rich_help_panel=PANEL, help="Use the clusters of this file.")
@@ -69,8 +71,12 @@ class FleetFlags:
         refuse_with_fleet("--context")
         known = kubeconfig.contexts(str(common.kubeconfig) if common.kubeconfig else None)
         names: list[str] = []
-        for name in (each.strip() for each in split(self.contexts) or ("",)):
-            matches = [each for each in known if fnmatchcase(each, name)] if "*" in name or not name else [name]
+        for value in split(self.contexts) or ("",):
+            name = value.strip()
+            if name and "*" not in name:
+                names.append(name)
+                continue
+            matches = [context for context in known if fnmatchcase(context, name)]
             if not matches:
                 remedy = f"to list the contexts: {suggest.kubectl('config get-contexts').plain()}"
                 raise BadUsage(f'--contexts "{name}" matches no context', remedy=remedy)
@@ -98,17 +104,18 @@ def _with_defaults(cluster: FleetCluster, common: Common) -> FleetCluster:
     )
 
 
-def _typed() -> command_line.ParsedCommand:
+def _typed_command() -> command_line.ParsedCommand:
     line = command_line.process.line
     return line.typed if line and line.typed else command_line.ParsedCommand((), (), frozenset())
 
 
 def refuse_with_fleet(*options: str) -> None:
     """Raise BadUsage if the command line has one of these options, which are for a single cluster."""
-    given = [argument.option for argument in _typed().arguments]
-    selecting = "--fleet" if "--fleet" in given else "--contexts"
-    if option := next((option for option in options if option in given), ""):
-        raise BadUsage(f"{option} cannot be used with {selecting}", remedy="leave out one of them")
+    given = [argument.option for argument in _typed_command().arguments]
+    fleet_option = "--fleet" if "--fleet" in given else "--contexts"
+    for option in options:
+        if option in given:
+            raise BadUsage(f"{option} cannot be used with {fleet_option}", remedy="leave out one of them")
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,15 +136,18 @@ class ChildResult:
 
 def repeat_for(cluster: FleetCluster) -> ChildResult:
     """Run this command line for one cluster in a child process, which uses that cluster's settings and asks nothing."""
-    typed = _typed()
-    words = [word for each in typed.arguments if each.option not in _OF_FLEET for word in each.words]
-    argv = child_process.own_command(*typed.path, *cluster.flags, "--output=json", *words)
+    typed = _typed_command()
+    args: list[str] = []
+    for argument in typed.arguments:
+        if argument.option not in _NOT_INHERITED:
+            args += argument.words
+    argv = child_process.own_command(*typed.path, *cluster.flags, "--output=json", *args)
     environment = {**os.environ, "ORCHESTRATOR_METRICS_FILE": ""}  # each cluster would overwrite it
-    done = child_process.run(argv, env=environment, stdin=subprocess.DEVNULL, capture_output=True)
-    error = first_error(done.stderr.decode(errors="replace").splitlines())
-    if done.returncode and not error and not done.stdout:
-        error = f"the command exited with code {done.returncode}"
-    return ChildResult(done.returncode if done.returncode >= 0 else 1, done.stdout, error)
+    child = child_process.run(argv, env=environment, stdin=subprocess.DEVNULL, capture_output=True)
+    error = first_error(child.stderr.decode(errors="replace").splitlines())
+    if child.returncode and not error and not child.stdout:
+        error = f"the command exited with code {child.returncode}"
+    return ChildResult(child.returncode if child.returncode >= 0 else 1, child.stdout, error)
 
 
 def first_error(lines: Sequence[str]) -> str:
@@ -169,8 +179,11 @@ def show_rows(
 ) -> None:
     """Show the table or the document, and exit with the highest exit code. An error goes into the last column."""
     blank = ["-"] * (len(header) - 1)
-    table = [(row.name, *([*blank, f"error: {row.error}"] if row.error else cells(row))) for row in rows]
-    lines = columns(("CLUSTER", *header), ([*map(printable_line, row)] for row in table), wide=common.wide)
+    table = []
+    for row in rows:
+        values = [*blank, f"error: {row.error}"] if row.error else cells(row)
+        table.append([printable_line(cell) for cell in (row.name, *values)])
+    lines = columns(("CLUSTER", *header), table, wide=common.wide)
     show(common.output, build(kind, clusters=rows), "\n".join(lines))
     if code := max(row.exit_code for row in rows):
         raise typer.Exit(code)

@@ -50,7 +50,8 @@ def add_summary(report: bytes) -> bool:
     try:
         with Path(os.environ[SUMMARY]).open("ab") as file:
             fits = file.tell() + len(report) + 1 <= MAX_BYTES
-            file.write(report + b"\n" if fits else b"")
+            if fits:
+                file.write(report + b"\n")
     except OSError as err:
         warn(f"warning: cannot write {SUMMARY}: {err.strerror}")
         return True

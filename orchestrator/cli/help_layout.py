@@ -11,13 +11,16 @@ from typer.core import TyperCommand
 
 from orchestrator.text import wrap
 
-ARGUMENTS, OPTIONS, COMMON = "Arguments", "Options", "Common options"
+ARGUMENTS = "Arguments"
+OPTIONS = "Options"
+COMMON = "Common options"
 #: The column in which the description of an option begins, not counting the indent.
 _NAME_WIDTH = 24
 #: Typer's placeholders for options without a metavar.
 _PLACEHOLDERS = {"<str>": "TEXT", "<int>": "N", "<int range>": "N", "<float>": "N", "<path>": "FILE"}
 #: Typer's note on the range of a number, such as `; 1<=x<=128`. The error for a wrong number states it.
 _RANGE = re.compile(r"; [\d.<>=]*x[\d.<>=]*(?=])")
+#: Typer puts a default in parentheses if it is a description, such as `default: (user@host)`.
 _DESCRIBED_DEFAULT = re.compile(r"default: \((.*)\)")
 
 
@@ -75,14 +78,15 @@ def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]
     sections: dict[str, list[tuple[str, str]]] = {ARGUMENTS: [], OPTIONS: []}
     for parameter in command.get_params(ctx):
         name, text = parameter.get_help_record(ctx) or ("", "")
-        text = _DESCRIBED_DEFAULT.sub(r"default: \1", _RANGE.sub("", " ".join(text.split())))
+        text = _RANGE.sub("", " ".join(text.split()))
+        text = _DESCRIBED_DEFAULT.sub(r"default: \1", text)
         if parameter.param_type_name == "argument":
             sections[ARGUMENTS].append((_metavar(parameter), text.removesuffix(" [required]")))
         elif name:
             is_common = parameter.name == "help" and COMMON in sections
             heading = COMMON if is_common else parameter.rich_help_panel or OPTIONS
             sections.setdefault(heading, []).append((_current_spelling(parameter, name), text))
-    sections[COMMON] = sections.pop(COMMON, [])
+    sections[COMMON] = sections.pop(COMMON, [])  # move it to the end
     return sections
 
 
@@ -102,11 +106,15 @@ def rows_of(rows: list[tuple[str, str]], width: int) -> list[str]:
 
 def old_spellings(option: Any) -> list[str]:
     """Return the long names of an option after its first one. They work, and are not shown anywhere."""
-    long_names = [[name for name in names if name.startswith("--")] for names in (option.opts, option.secondary_opts)]
-    return [name for names in long_names for name in names[1:]]
+    aliases = []
+    for names in (option.opts, option.secondary_opts):
+        long_names = [name for name in names if name.startswith("--")]
+        aliases += long_names[1:]
+    return aliases
 
 
 def _current_spelling(option: Any, name: str) -> str:
+    """Return typer's label for an option without its old spellings, and with placeholders such as `FILE`."""
     for old in old_spellings(option):
         name = re.sub(rf", {old}(?![\w-])", "", name)
     for placeholder, metavar in _PLACEHOLDERS.items():

@@ -93,7 +93,7 @@ class WorkerStrategy:
 
 @dataclass(frozen=True, slots=True)
 class _Wording:
-    """How one of the commands is called in different places."""
+    """The names of a command in metrics, journals and messages."""
 
     command: str
     kind: str  # of its runs
@@ -102,9 +102,17 @@ class _Wording:
     done: str  # the outcome in JSON
 
 
-_UPDATES = _Wording("os-upgrade", "os-upgrade", "operating system updates", "the OS upgrade", "updated")
-_REBOOT = _Wording("reboot", "reboot", "reboot", "the reboot", "rebooted")
-_COMMAND = _Wording("node run", KIND, "node run", "the command", "finished")
+_UPDATES = _Wording(
+    "os-upgrade", kind="os-upgrade", reason="operating system updates", run="the OS upgrade", done="updated"
+)
+_REBOOT = _Wording("reboot", kind="reboot", reason="reboot", run="the reboot", done="rebooted")
+_COMMAND = _Wording("node run", kind=KIND, reason="node run", run="the command", done="finished")
+
+
+def _wording_for(hosts: HostOptions) -> _Wording:
+    if hosts.command:
+        return _COMMAND
+    return _UPDATES if hosts.selection else _REBOOT
 
 
 def maintain_hosts(
@@ -122,24 +130,24 @@ def maintain_hosts(
     if flags.soak != "0" and not flags.canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
     accept = _accepted(flags.accept)
-    wording = _COMMAND if hosts.command else _UPDATES if hosts.selection else _REBOOT
-    kind, node_hooks, settings = wording.kind, read_hooks(hooks), roll_settings()
-    soak_s, reboot_timeout_s = duration(flags.soak, "--soak"), duration(flags.reboot_timeout, "--reboot-timeout")
-    if reboot_timeout_s < SHORTEST_REBOOT_S:
-        text = f'--reboot-timeout "{flags.reboot_timeout}" is too short: a host may take minutes to boot'
-        raise BadUsage(text, remedy="use 5m or more, or the default of 20m")
-    params, drain_timeout_s = drain_params(drains), duration(drains.drain_timeout, "--drain-timeout") or None
+    wording = _wording_for(hosts)
+    node_hooks = read_hooks(hooks)
+    settings = roll_settings()
+    soak_s = duration(flags.soak, "--soak")
+    reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
+    params = drain_params(drains)
+    drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None
     metadata = run_metrics.begin(flags.metrics_file, common, command=wording.command)
-    app, log = application(common, quiet=flags.quiet), discard if flags.quiet else say
+    app = application(common, quiet=flags.quiet)
     options = SystemOptions(
-        name=runs.plan_name(kind, app.clock.wall()),
+        name=runs.plan_name(wording.kind, app.clock.wall()),
         owner=app.owner,
         flags=params,
         drain_timeout_s=drain_timeout_s,
         max_unavailable=flags.max_unavailable,
         reason=wording.reason,
         reboot_timeout_s=reboot_timeout_s,
-        kind=kind,
+        kind=wording.kind,
         nodes=selection.resolve(app),
         hosts=hosts,
         strategy=strategy.name,
@@ -151,17 +159,34 @@ def maintain_hosts(
         hooks=node_hooks,
         settings=settings,
     )
+    _plan_and_run(app, options, common, metadata, quiet=flags.quiet)
+
+
+def _parse_reboot_timeout(text: str) -> float:
+    timeout_s = duration(text, "--reboot-timeout")
+    if timeout_s < SHORTEST_REBOOT_S:
+        message = f'--reboot-timeout "{text}" is too short: a host may take minutes to boot'
+        raise BadUsage(message, remedy="use 5m or more, or the default of 20m")
+    return timeout_s
+
+
+def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: dict[str, Any], *, quiet: bool) -> None:
+    wording = _wording_for(options.hosts)
+    accept = options.accept
+    log = discard if quiet else say
     try:
         prepared = maintenance.prepare(app, options, log)
     except HostError:
-        if app.settings.dry_run is not DryRun.NONE:
+        if app.settings.dry_run is not DryRun.NONE:  # drains can be checked even without the hosts
             for blocked in precheck(app, drains_only(options, options.nodes)):
                 log(blocked.why)
         raise
     refuse_unaccepted(prepared.findings, accept, wording.run)
-    took = durations(run for history in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(history))
+    past_durations = durations(
+        run for history in ("upgrade", "os-upgrade", "reboot") for run in runs.durations(history)
+    )
     if app.settings.verbose or app.settings.dry_run is not DryRun.NONE:
-        log(report.text(prepared.work, took))
+        log(report.text(prepared.work, past_durations))
     else:
         for warning in report.release_warnings(prepared.work):
             log(warning)
@@ -169,10 +194,12 @@ def maintain_hosts(
         say(findings)
     if prepared.why:
         log(f"Using strategy {prepared.strategy}: {prepared.why}")
-    summary = report.confirmation(prepared, options, app.cluster_label, took, estimated_duration(prepared.plan, took))
+    summary = report.confirmation(
+        prepared, options, app.cluster_label, past_durations, estimated_duration(prepared.plan, past_durations)
+    )
     outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
     more = {"hosts": report.document(prepared.work), "findings": finding_list(prepared.findings, accept)}
-    table = last_lines(app, prepared.work, outcome, hosts.command)
+    table = last_lines(app, prepared.work, outcome, options.hosts.command)
     perform.finish(app, outcome, common.output, wording.done, more=more, table=table)
 
 
@@ -188,8 +215,12 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
 def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
     """Return the result of a run; "" to use the generic result of a dry run."""
     if work.idle:
-        state = "already up to date" if any(host.system for host in work.hosts.values()) else "no reboot is pending"
-        state = f"already at {command.kubelet_version}" if command else state
+        if command:
+            state = f"already at {command.kubelet_version}"
+        elif any(host.system for host in work.hosts.values()):
+            state = "already up to date"
+        else:
+            state = "no reboot is pending"
         return f"Nothing to do on {names(list(work.hosts))}: {state}.{perform.suffix(app)}"
     if not outcome.run:
         return ""
@@ -197,8 +228,9 @@ def last_lines(app: App, work: maintenance.HostWork, outcome: RunOutcome, comman
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the last lines of a resumed run."""
-    return {}, _result(maintenance.work_of(outcome.plan), outcome, None) if shown else "", 0
+    """Return the additional JSON fields, the last lines and the exit code of a resumed run."""
+    text = _result(maintenance.work_of(outcome.plan), outcome, took_s=None) if shown else ""
+    return {}, text, 0
 
 
 def _result(work: maintenance.HostWork, outcome: RunOutcome, took_s: float | None) -> str:

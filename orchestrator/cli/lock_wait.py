@@ -28,7 +28,8 @@ def when_unlocked(app: App, wait_s: float | None, start: Callable[[], T], *, nee
     """
     if not wait_s:
         return start()
-    deadline, pause_s = app.clock.now() + wait_s, _FIRST_PAUSE_S
+    deadline = app.clock.now() + wait_s
+    pause_s = _FIRST_PAUSE_S
     while True:
         with nullcontext() if needs_api else suppress(ApiError):
             wait_for_others(app, deadline)
@@ -47,13 +48,14 @@ def wait_for_others(app: App, deadline: float) -> None:
 
     That run may restart the only API server, or reboot its host. Without another run, an unreachable API is an error.
     """
-    pause_s, held = _FIRST_PAUSE_S, False
+    pause_s = _FIRST_PAUSE_S
+    was_locked = False
     while True:
         try:
             return app.check_not_locked()
         except (Locked, ApiUnreachable) as err:
-            held = held or isinstance(err, Locked)
-            if not held or app.clock.now() >= deadline:
+            was_locked = was_locked or isinstance(err, Locked)
+            if not was_locked or app.clock.now() >= deadline:
                 raise
             _pause(app, err, pause_s, deadline)
         pause_s = min(_READ_PAUSE_S, 2 * pause_s)

@@ -32,9 +32,9 @@ app = typer.Typer(
 #: Ctrl-C while no run was in progress.
 INTERRUPTED = 130
 #: stdout was closed: the code that shells report for a command killed by SIGPIPE.
-READER_GONE = 141
+BROKEN_PIPE = 141
 #: The result could not be written.
-UNWRITTEN = 1
+WRITE_FAILED = 1
 
 
 def _version(value: bool) -> None:  # noqa: FBT001  typer passes it by position
@@ -70,7 +70,7 @@ def _report_exit(code: int, error: str) -> None:
     line = command_line.process.line
     run = line.app.begun if line and line.app else None
     refused = False
-    if line and not run and code not in (0, READER_GONE):
+    if line and not run and code not in (0, BROKEN_PIPE):
         from orchestrator.cli.refusal import is_refusal  # noqa: PLC0415  only after a failure
 
         refused = is_refusal(line, code, error)
@@ -96,12 +96,12 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
     name = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
     command = _command()
     arguments = command_line.with_trailing_command(command, arguments)
-    words = [_bare_dry_run(a) for a in arguments]
+    expanded_args = [_expand_dry_run(a) for a in arguments]
     command_line.process.use(command_line.CommandLine(name, command, tuple(arguments), make_app=make_app))
     try:
-        code: int = command(args=words, prog_name=name, standalone_mode=False) or 0
+        code: int = command(args=expanded_args, prog_name=name, standalone_mode=False) or 0
     except typer.TyperException as err:
-        mistake = _as_bad_usage(err, " ".join([name, *command_line.find_command(command, words)[1]]))
+        mistake = _as_bad_usage(err, " ".join([name, *command_line.find_command(command, expanded_args)[1]]))
         write_stderr(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
@@ -109,15 +109,17 @@ def _run(arguments: list[str], make_app: Callable[..., App] | None) -> tuple[int
         write_stderr(explain(err))
         return err.exit_code, str(err)
     except OutputClosed:
-        return READER_GONE, ""
+        return BROKEN_PIPE, ""
     except OutputFailed as err:
-        unwritten = f"cannot write the result: {err}"
-        write_stderr(f"error: {unwritten}\nhint: free some disk space, or write it somewhere else\n")
-        return UNWRITTEN, unwritten
+        message = f"cannot write the result: {err}"
+        write_stderr(f"error: {message}\nhint: free some disk space, or write it somewhere else\n")
+        return WRITE_FAILED, message
     if code == INTERRUPTED:
         write_stderr("interrupted\n")
         return code, "stopped"
-    return code if arguments else BadUsage.exit_code, ""
+    if not arguments:  # the help was shown instead
+        code = BadUsage.exit_code
+    return code, ""
 
 
 def _explain_outage(err: OrchestratorError) -> None:
@@ -139,12 +141,12 @@ def _as_bad_usage(err: typer.TyperException, name: str) -> BadUsage:
     return BadUsage(message[:1].lower() + message[1:], remedy=f"for usage: {command} --help")
 
 
-def usage_mistake(words: Sequence[str]) -> str:
+def usage_mistake(args: Sequence[str]) -> str:
     """Return why a command line would be refused, or "". Nothing is run."""
-    command, path = command_line.find_command(_command(), words)
+    command, path = command_line.find_command(_command(), args)
     try:
         # A command caches the help option of its first context.
-        command.make_context(path[-1], list(words[len(path) :]), help_option_names=["-h", "--help"])
+        command.make_context(path[-1], list(args[len(path) :]), help_option_names=["-h", "--help"])
     except typer.TyperException as err:
         return str(_as_bad_usage(err, " ".join(path)))
     except BadUsage as err:
@@ -158,7 +160,7 @@ def _command() -> Any:
     return get_command(app)
 
 
-def _bare_dry_run(argument: str) -> str:
+def _expand_dry_run(argument: str) -> str:
     """Expand `--dry-run` to `--dry-run=client`, as kubectl does."""
     return "--dry-run=client" if argument == "--dry-run" else argument
 
@@ -168,15 +170,20 @@ def explain(err: OrchestratorError) -> str:
     from orchestrator.engine import runs  # noqa: PLC0415  not for help
     from orchestrator.output.console import place  # noqa: PLC0415
 
-    label = "paused: " if isinstance(err, Paused) else "" if isinstance(err, Interrupted) else "error: "
-    lines = [f"{label}{err}"]
+    lines = [f"{_error_label(err)}{err}"]
     lines += [f"  {place(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"hint: {line}" for line in _remedy(err)]
     is_step, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
-    last = _next_lines(err.run, lines) if err.run and not is_step else []
-    if again := command_line.retry_command(err):
-        lines.append(f"hint: {again}")
-    return "\n".join([*lines, *last, ""])
+    next_steps = _next_lines(err.run, lines) if err.run and not is_step else []
+    if retry := command_line.retry_command(err):
+        lines.append(f"hint: {retry}")
+    return "\n".join([*lines, *next_steps, ""])
+
+
+def _error_label(err: OrchestratorError) -> str:
+    if isinstance(err, Paused):
+        return "paused: "
+    return "" if isinstance(err, Interrupted) else "error: "
 
 
 def _next_lines(run: str, shown: Sequence[str]) -> list[str]:

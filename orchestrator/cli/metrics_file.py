@@ -24,12 +24,12 @@ def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
     """Reject a path that cannot be written before the command starts. A device such as /dev/null would be replaced."""
     try:
         tempfile.TemporaryFile(dir=path.parent).close()
-        why = "" if path.is_file() or not path.exists() else "not a regular file"
+        problem = "" if path.is_file() or not path.exists() else "not a regular file"
     except OSError as err:
-        why = err.strerror or str(err)
-    if why:
+        problem = err.strerror or str(err)
+    if problem:
         raise BadUsage(
-            f'invalid {flag} "{path}": {why}',
+            f'invalid {flag} "{path}": {problem}',
             remedy=f"use a file in a directory that you can write to; check `ls -ld {shlex.quote(str(path.parent))}`",
         )
 

@@ -34,7 +34,7 @@ _OUTCOMES = {0: "ok", 141: "ok", Paused.exit_code: "paused", Interrupted.exit_co
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Notification:
-    """What the hook is told."""
+    """The event that is passed to the hook, in environment variables."""
 
     event: str  # `run`, `refusal` or `rollout`
     title: str
@@ -76,7 +76,7 @@ def report_refusal(line: CommandLine, exit_code: int, error: str) -> None:
     notify_unless_repeated(line, refused.error, lambda: notify(line.settings, refused))
 
 
-def notify(settings: Mapping[str, Any], told: Notification) -> bool:
+def notify(settings: Mapping[str, Any], notification: Notification) -> bool:
     """Run the hook, and return whether there is one and it succeeded.
 
     `settings` has the values of the settings file. The environment variable wins over them.
@@ -84,20 +84,22 @@ def notify(settings: Mapping[str, Any], told: Notification) -> bool:
     script = os.environ.get(ON_END, settings.get(ON_END, ""))
     if not script:
         return False
-    line = without_passwords(" ".join(told.error.replace("\0", " ").split()))[:_MAX_CHARACTERS]
-    outcome = _OUTCOMES.get(told.exit_code, "failed")
+    error_line = without_passwords(" ".join(notification.error.replace("\0", " ").split()))[:_MAX_CHARACTERS]
+    outcome = _OUTCOMES.get(notification.exit_code, "failed")
     variables = {
-        **run_variables(told.variables, outcome, run=told.run, error=line, reads_report=bool(told.run)),
-        "ORCHESTRATOR_EVENT": told.event,
-        "ORCHESTRATOR_EXIT_CODE": str(told.exit_code),
-        "ORCHESTRATOR_TITLE": told.title,
-        "ORCHESTRATOR_CLUSTER": told.cluster,
+        **run_variables(
+            notification.variables, outcome, run=notification.run, error=error_line, reads_report=bool(notification.run)
+        ),
+        "ORCHESTRATOR_EVENT": notification.event,
+        "ORCHESTRATOR_EXIT_CODE": str(notification.exit_code),
+        "ORCHESTRATOR_TITLE": notification.title,
+        "ORCHESTRATOR_CLUSTER": notification.cluster,
     }
-    if told.choice is None:  # otherwise, kubectl would use the current context, which may be any cluster
+    if notification.choice is None:  # otherwise, kubectl would use the current context, which may be any cluster
         variables["KUBECONFIG"] = os.devnull
     try:
-        with local_environment(told.choice, variables) as env:
-            problem = run_line(script, env)
+        with local_environment(notification.choice, variables) as env:
+            problem = run_script(script, env)
     except CommandFailed as err:
         problem = f"could not start: {err}"
     if problem:
@@ -105,22 +107,22 @@ def notify(settings: Mapping[str, Any], told: Notification) -> bool:
     return not problem
 
 
-def run_line(script: str, env: Mapping[str, str], limit_s: float = LIMIT_S) -> str:
+def run_script(script: str, env: Mapping[str, str], limit_s: float = LIMIT_S) -> str:
     """Run a shell command, and kill it after `limit_s`. Return what went wrong, or "".
 
     The command gets its own session, so that the Ctrl-C that stopped the run does not also kill the notification.
     """
     with stopping(lambda _: notice(f"the on-end hook is still running; it times out after {limit_s:g}s")):
         try:
-            program: ChildProcess[bytes] = ChildProcess(
+            process: ChildProcess[bytes] = ChildProcess(
                 script_argv(script), env=env, stdin=subprocess.DEVNULL, stdout=sys.stderr, start_new_session=True
             )
         except (OSError, ValueError) as err:
             return f"could not start: {err}"
-        with program:
+        with process:
             try:
-                code = program.wait(limit_s)
+                code = process.wait(limit_s)
             except subprocess.TimeoutExpired:
-                os.killpg(program.pid, signal.SIGKILL)
+                os.killpg(process.pid, signal.SIGKILL)
                 return f"timed out after {limit_s:g}s"
     return f"exited with code {code}" if code else ""

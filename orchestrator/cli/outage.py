@@ -35,8 +35,8 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
         return
     app.machines.add_nodes(control_planes)
     answers = attempt_all([host.name for host in control_planes], app.read_only.ask_whether_up)
-    found = read_states(app.read_only, [each.item for each in answers if each.value and each.value.alive])
-    for each in found:
+    states = read_states(app.read_only, [each.item for each in answers if each.value and each.value.alive])
+    for each in states:
         err.add_note(str(each))
-    if causes := [each for each in found if each.state in _WITHOUT_API]:
+    if causes := [each for each in states if each.state in _WITHOUT_API]:
         err.remedy = remedy_for(causes)

@@ -33,13 +33,13 @@ def prepare() -> None:
 
     If a stream was closed at the start (`>&-`), the next file that is opened, such as a journal, would get its number.
     """
-    while (number := os.open(os.devnull, os.O_RDWR)) <= _STDERR:
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= _STDERR:
         continue
-    os.close(number)
-    nowhere = Path(os.devnull)
-    sys.stdin = sys.stdin or nowhere.open(encoding="utf-8")
-    sys.stdout = sys.stdout or nowhere.open("w", encoding="utf-8")
-    sys.stderr = sys.stderr or nowhere.open("w", encoding="utf-8")
+    os.close(descriptor)
+    devnull = Path(os.devnull)
+    sys.stdin = sys.stdin or devnull.open(encoding="utf-8")
+    sys.stdout = sys.stdout or devnull.open("w", encoding="utf-8")
+    sys.stderr = sys.stderr or devnull.open("w", encoding="utf-8")
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.isatty():
         sys.stdout.reconfigure(errors="backslashreplace")  # characters that the terminal lacks become escapes
     elif isinstance(sys.stdout, io.TextIOWrapper):
@@ -92,10 +92,10 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
     import yaml  # noqa: PLC0415
 
     values = {"apiVersion": API_VERSION, **msgspec.to_builtins(document)}
-    as_yaml = output == "yaml"
-    write(
-        yaml.safe_dump(values, sort_keys=False, allow_unicode=True) if as_yaml else f"{json.dumps(values, indent=2)}\n"
-    )
+    if output == "yaml":
+        write(yaml.safe_dump(values, sort_keys=False, allow_unicode=True))
+    else:
+        write(f"{json.dumps(values, indent=2)}\n")
 
 
 def write(text: str) -> None:

@@ -32,7 +32,8 @@ from orchestrator.text import elapsed, names
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
 _MAX_STEPS = 12
-_DRAIN, _RESTORE_SCHEDULING = "node.drain", "node.restore_scheduling"
+_DRAIN = "node.drain"
+_RESTORE_SCHEDULING = "node.restore_scheduling"
 
 
 def carry_out(
@@ -115,12 +116,12 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         on_ready=lambda plan: _introduce(app, plan),
         abandon=abandon,
     )
-    if kept := outcome.kept_open:
+    if open_run := outcome.kept_open:
         commands = [
-            ("To continue", str(suggest.orchestrator("resume", kept))),
-            ("To give up", str(suggest.orchestrator("undo", kept, "--abandon"))),
+            ("To continue", str(suggest.orchestrator("resume", open_run))),
+            ("To give up", str(suggest.orchestrator("undo", open_run, "--abandon"))),
         ]
-        lines = [f"Nothing was undone: the changes of run {kept} cannot be reverted.", *aligned(commands)]
+        lines = [f"Nothing was undone: the changes of run {open_run} cannot be reverted.", *aligned(commands)]
         finish(app, outcome, output, "not released", table="\n".join(lines))
         return
     undo_result = run_kind(runs.kind_of(outcome.plan.of_run)).undo_result
@@ -130,9 +131,10 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
 
 def _undo_table(app: App, outcome: RunOutcome) -> str:
     """Return what an undo did to each node's cordon, and a last line if it did more than that."""
-    plan, end = outcome.plan, suffix(app)
+    plan = outcome.plan
+    dry_run_suffix = suffix(app)
     if not plan.of_run:
-        return f"{display_title(plan.title)}: nothing to do{end}"
+        return f"{display_title(plan.title)}: nothing to do{dry_run_suffix}"
     original = journal.read(runs.directory(plan.of_run))
     drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
     lines = []
@@ -141,19 +143,19 @@ def _undo_table(app: App, outcome: RunOutcome) -> str:
         if preview.step.action != _RESTORE_SCHEDULING:
             continue
         if isinstance(preview.decision, Done):
-            lines.append(f"node/{node}: {preview.decision.why}{end}")
+            lines.append(f"node/{node}: {preview.decision.why}{dry_run_suffix}")
         else:
             pods = "; evicted pods are not moved back" if node in drained else ""
-            lines.append(f"node/{node} {_would_be('uncordoned', end)}{pods}{end}")
+            lines.append(f"node/{node} {_would_be('uncordoned', dry_run_suffix)}{pods}{dry_run_suffix}")
     if lines and len(lines) == len(outcome.previews):
         return "\n".join(lines)
     run = f"run {original.run} ({display_title(original.plan.title)})"
     if outcome.exit_code:
-        lines.append(f"Would undo {run}{end}")
+        lines.append(f"Would undo {run}{dry_run_suffix}")
     elif outcome.run:
         lines.append(f"Undid {run} in {elapsed(outcome.took_s)}.")
     else:
-        lines.append(f"Nothing is left to undo for {run}{end}.")
+        lines.append(f"Nothing is left to undo for {run}{dry_run_suffix}.")
     return "\n".join(lines)
 
 
@@ -260,24 +262,32 @@ def suffix(app: App) -> str:
 
 def _table(app: App, outcome: RunOutcome, done: str) -> str:
     """Return a line for each node, or one for the plan if its steps are not on nodes."""
-    previews, end, title = outcome.previews, suffix(app), display_title(outcome.plan.title)
+    previews = outcome.previews
+    dry_run_suffix = suffix(app)
+    title = display_title(outcome.plan.title)
     if previews and not any(p.step.params.ON_NODE for p in previews):
         idle = all(isinstance(p.decision, Done) for p in previews)
-        return f"{title}: {'nothing to do' if idle else _would_be(done, end)}{end}"
-    lines = []
-    for node in outcome.plan.nodes():
-        steps = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
-        if why := next((p.decision.why for p in steps if p.step.params.EXPLAINS and isinstance(p.decision, Done)), ""):
-            lines.append(f"node/{node}: {why}{end}")
-            continue
-        result = next((p.step.params.RESULT for p in reversed(steps) if p.step.params.RESULT), done)
-        already = all(isinstance(p.decision, Done) for p in steps)
-        lines.append(f"node/{node} {f'already {result}' if already else _would_be(result, end)}{end}")
+        return f"{title}: {'nothing to do' if idle else _would_be(done, dry_run_suffix)}{dry_run_suffix}"
+    lines = [_node_result(node, previews, done, dry_run_suffix) for node in outcome.plan.nodes()]
     return "\n".join(lines) or f"{title}: nothing to do"
 
 
-def _would_be(result: str, end: str) -> str:
-    return f"would be {result}" if end and _PARTICIPLE.match(result) else result
+def _node_result(node: str, previews: Sequence[Preview], done: str, dry_run_suffix: str) -> str:
+    """Return a line such as `node/node-1 drained`. A step may supply its own explanation or result."""
+    steps = [p for p in previews if p.step.node == node and not p.step.params.VERIFIES]
+    explanations = [p.decision.why for p in steps if p.step.params.EXPLAINS and isinstance(p.decision, Done)]
+    if explanations and explanations[0]:
+        return f"node/{node}: {explanations[0]}{dry_run_suffix}"
+    results = [p.step.params.RESULT for p in steps if p.step.params.RESULT]
+    result = results[-1] if results else done
+    if all(isinstance(p.decision, Done) for p in steps):
+        return f"node/{node} already {result}{dry_run_suffix}"
+    return f"node/{node} {_would_be(result, dry_run_suffix)}{dry_run_suffix}"
+
+
+def _would_be(result: str, dry_run_suffix: str) -> str:
+    """In a dry run, turn `drained` into `would be drained`."""
+    return f"would be {result}" if dry_run_suffix and _PARTICIPLE.match(result) else result
 
 
 def _document(app: App, outcome: RunOutcome, done: str) -> dict[str, Any]:

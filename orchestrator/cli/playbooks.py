@@ -35,12 +35,14 @@ def complete_playbooks(incomplete: str) -> list[str]:
 
 def playbook_path(name: str) -> Path:
     """Return the file of a playbook, by its path or its name."""
-    found = Path(name)
-    if found.is_file() or name not in shipped():
-        if found.is_file() or found.suffix in (".yaml", ".yml") or len(found.parts) > 1:
-            return found
-        raise BadUsage(f'playbook "{name}" not found', remedy=_list_hint())
-    return shipped()[name]
+    path = Path(name)
+    if path.is_file():
+        return path
+    if name in shipped():
+        return shipped()[name]
+    if path.suffix in (".yaml", ".yml") or len(path.parts) > 1:
+        return path  # meant as a file; reading it reports what is wrong
+    raise BadUsage(f'playbook "{name}" not found', remedy=_list_hint())
 
 
 def _list_hint() -> str:
@@ -86,19 +88,21 @@ def read_playbook(path: Path, given: dict[str, str]) -> tuple[Playbook, dict[int
     options = {name: value for name, value in given.items() if STEP_OPTION.fullmatch(name)}
     variables = {name: value for name, value in given.items() if name not in options}
     playbook, mistakes = parse(text, variables, path)
-    words: dict[int, tuple[str, ...]] = {}
+    step_args: dict[int, tuple[str, ...]] = {}
     root = root_command()
     if not mistakes:
         playbook = replace(playbook, tasks=with_options(playbook.tasks, options, root))
     for number, task in enumerate(playbook.tasks, start=1):  # several steps can share a line
         if task.command:
-            words[number], wrong = words_of(task, root)
-            refused = "" if wrong else usage_mistake(words[number])
-            mistakes += [*wrong, *([(task.line, refused)] if refused else [])]
+            step_args[number], problems = words_of(task, root)
+            if problems:
+                mistakes += problems
+            elif usage_error := usage_mistake(step_args[number]):
+                mistakes.append((task.line, usage_error))
     if mistakes:
         remedy = f"for the format, see: {suggest.orchestrator('help playbooks')}"
         raise BadUsage(format_mistakes(path, mistakes), remedy=remedy)
-    return playbook, words
+    return playbook, step_args
 
 
 def check_cluster(choice: Choice, playbook: Playbook, path: Path) -> None:
@@ -106,11 +110,11 @@ def check_cluster(choice: Choice, playbook: Playbook, path: Path) -> None:
     address = choice.server.server if choice.server else ""
     names = dict.fromkeys(name for name in (choice.context, choice.cluster, address) if name)
     if playbook.cluster.removeprefix("kubernetes-admin@") in _DEFAULT_NAMES:
-        better = f"use the address (`cluster: {address}`), or " if address else ""
+        address_hint = f"use the address (`cluster: {address}`), or " if address else ""
         rename = suggest.kubectl("config rename-context", choice.context or playbook.cluster, "NAME")
         raise Refused(
             f"{path}: `cluster: {playbook.cluster}` does not identify a cluster: it is an installer's default name",
-            remedy=f"{better}give the context a unique name and use that: {rename}",
+            remedy=f"{address_hint}give the context a unique name and use that: {rename}",
         )
     if playbook.cluster and playbook.cluster not in names:
         raise Refused(

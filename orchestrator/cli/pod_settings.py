@@ -41,7 +41,8 @@ class LocalSettings:
         path = named or (default if default.exists() else None)
         passed = (name for key, name in VARIABLES.items() if key not in _ONLY_LOCAL)
         variables = {name: os.environ[name] for name in passed if name in os.environ}
-        return cls(path, named is not None, settings_file.settings(path) if path else {}, variables)
+        values = settings_file.settings(path) if path else {}
+        return cls(path=path, is_named=named is not None, values=values, variables=variables)
 
     @property
     def sources(self) -> list[str]:
@@ -52,7 +53,9 @@ class LocalSettings:
     @property
     def confidential(self) -> list[str]:
         """The variables of the settings that `without_secrets` leaves out."""
-        keys = {*_confidential_keys(self.variables), *(() if self.is_named else _confidential_keys(self.values))}
+        keys = set(_confidential_keys(self.variables))
+        if not self.is_named:
+            keys.update(_confidential_keys(self.values))
         return sorted(VARIABLES[key] for key in keys)
 
     def complete(self) -> PodSettings:

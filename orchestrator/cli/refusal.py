@@ -18,6 +18,7 @@ def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
         return False
     if line.declined or (exit_code == Interrupted.exit_code and attended()):  # Ctrl-C is a way to decline
         return False
+    # With --detach, the child process reports its own failure.
     passes_on_exit_code = "--detach" in line.words and not error and line.app is None
     return not passes_on_exit_code
 

@@ -42,20 +42,22 @@ def begin(path: Path | None, common: Common, **labels: str) -> dict[str, Any]:
 def write(line: command_line.CommandLine, exit_code: int) -> None:
     """Write the result of the command, or of the run that it resumed, if there is a metrics file for it."""
     run = line.app.begun if line.app else None
-    wanted = line.metrics or (run.meta.get(KEY) if run else None)
-    if not wanted and not run:
-        wanted = _as_typed(line)
-    if not wanted or line.declined:
+    target = line.metrics or (run.meta.get(KEY) if run else None)
+    if not target and not run:
+        target = _target_from_arguments(line)
+    if not target or line.declined:
         return
-    path, labels, now = Path(wanted["file"]), wanted["labels"], time.time()
+    path = Path(target["file"])
+    labels = target["labels"]
+    now = time.time()
     if line.notifies_itself:  # the rollout's own metrics replace an earlier refusal
         add_to_file(path, "", without=_series(labels))
         return
-    new = render(labels, ended=now, duration_s=now - wanted["began"], exit_code=exit_code)
+    new = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
     add_to_file(path, new, without=_series({**labels, "context": _UNKNOWN}))
 
 
-def _as_typed(line: command_line.CommandLine) -> dict[str, Any] | None:
+def _target_from_arguments(line: command_line.CommandLine) -> dict[str, Any] | None:
     """Return what `begin` would have arranged, for a command that did not get that far."""
     typed = line.typed
     if typed is None or not typed.value_of("--metrics-file") or typed.path[0] == "etcd":  # backups have other metrics

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import yaml
@@ -32,11 +32,14 @@ from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
 from orchestrator.maintenance.drain_rules.params import MoveFirst, parse_exceptions
 from orchestrator.yaml_file import MAX_MISTAKES, Mistake, load, read_text
 
+#: The beginning of `HOST:/path`, or of a URL.
 _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")
-_WHERE = re.compile(r"(?P<what>.*?)(?: - at `\$(?P<path>[^`]*)`)?$", re.DOTALL)
+#: An error of msgspec, such as "Expected `str`, got `int` - at `$.backup.to[0]`".
+_VALIDATION_ERROR = re.compile(r"(?P<what>.*?)(?: - at `\$(?P<path>[^`]*)`)?$", re.DOTALL)
 #: What msgspec calls a type, and what to write.
 _TYPES = {"bool": "write true or false", "array": "write a list, such as [VALUE]", "str": "put it in quotes"}
-_PIECE = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
+#: A key or an index in the path of such an error: `.backup` or `[0]`.
+_PATH_SEGMENT = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
 
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
@@ -107,13 +110,13 @@ def settings(path: Path) -> dict[str, Any]:
 
     The `RollSettings` have no variable, and are under `health-checks`. An error includes the file and the line number.
     """
-    read, rolling, wrong = _parse(path)
-    if wrong:
-        line, what = wrong[0]
-        raise BadUsage(f"{path}:{line + 1}: {what}", remedy=suggest.orchestrator("help settings"))
-    values = {variable: attrgetter(key.replace("-", "_"))(read) for key, variable in VARIABLES.items()}
-    if rolling != RollSettings():
-        values[roll.CHECKS] = rolling
+    parsed, roll_settings, problems = _parse(path)
+    if problems:
+        line, problem = problems[0]
+        raise BadUsage(f"{path}:{line + 1}: {problem}", remedy=suggest.orchestrator("help settings"))
+    values = {variable: attrgetter(key.replace("-", "_"))(parsed) for key, variable in VARIABLES.items()}
+    if roll_settings != RollSettings():
+        values[roll.CHECKS] = roll_settings
     return {
         variable: list(value) if isinstance(value, tuple) else value
         for variable, value in values.items()
@@ -123,7 +126,7 @@ def settings(path: Path) -> dict[str, Any]:
 
 def mistakes(path: Path) -> list[str]:
     """Return all mistakes of a settings file, such as `line 3: …`."""
-    return [f"line {line + 1}: {what}" for line, what in sorted(_parse(path)[2])]
+    return [f"line {line + 1}: {problem}" for line, problem in sorted(_parse(path).mistakes)]
 
 
 def schema() -> dict[str, Any]:
@@ -133,114 +136,121 @@ def schema() -> dict[str, Any]:
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "orchestrator.yaml", **schema}
 
 
-def _parse(path: Path) -> tuple[SettingsFile, RollSettings, list[Mistake]]:
+class _ParsedSettings(NamedTuple):
+    settings: SettingsFile
+    roll_settings: RollSettings
+    mistakes: list[Mistake]
+
+
+def _parse(path: Path) -> _ParsedSettings:
     """Return what a file says, and its mistakes in the order in which they are found."""
     text = read_text(
         path, kind="settings file", remedy=f"check the path, or create it: {suggest.orchestrator('config init', path)}"
     )
     root, data, mistakes = load(text)
-    rolling, unusable = roll.read(root, path)
+    roll_settings, unusable = roll.read(root, path)
     if isinstance(data, dict):
         data = {key: value for key, value in data.items() if key not in roll.KEYS}
-    read, wrong = _convert(root, {} if data is None else data)
-    return read, rolling, [*mistakes, *wrong, *_unusable_values(root, read), *unusable]
+    parsed, type_errors = _convert(root, {} if data is None else data)
+    return _ParsedSettings(parsed, roll_settings, [*mistakes, *type_errors, *_unusable_values(root, parsed), *unusable])
 
 
 def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mistake]]:
     """Check the types. A value with a mistake is left out, so that the next mistake is found, too."""
-    wrong: list[Mistake] = []
+    problems: list[Mistake] = []
     while True:
         try:
-            return convert(data, SettingsFile), wrong
+            return convert(data, SettingsFile), problems
         except msgspec.ValidationError as err:
-            what, steps = _explain(str(err))
-            wrong.append((_line(root, steps), what))
-            if len(wrong) >= MAX_MISTAKES or not _leave_out(data, steps):
-                return SettingsFile(), wrong
+            problem, key_path = _explain(str(err))
+            problems.append((_line_number(root, key_path), problem))
+            if len(problems) >= MAX_MISTAKES or not _remove_value(data, key_path):
+                return SettingsFile(), problems
 
 
-def _leave_out(data: Any, steps: list[str | int]) -> bool:
-    """Remove the value at this place. Return False if there is none."""
-    for step in steps[:-1]:
-        data = data[step]
-    if isinstance(data, dict) and steps and steps[-1] in data:
-        del data[steps[-1]]
-    elif isinstance(data, list) and steps:
-        data[int(steps[-1])] = "/"  # the other items keep their places
+def _remove_value(data: Any, key_path: list[str | int]) -> bool:
+    """Remove the value at this path. Return False if there is none."""
+    for segment in key_path[:-1]:
+        data = data[segment]
+    if isinstance(data, dict) and key_path and key_path[-1] in data:
+        del data[key_path[-1]]
+    elif isinstance(data, list) and key_path:
+        data[int(key_path[-1])] = "/"  # a placeholder, so that the other items keep their indexes
     else:
         return False
     return True
 
 
-def _unusable_values(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]:
+def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     """Find values that commands would refuse later, when the line number is no longer known."""
-    yield from _unparsable(root, read)
-    backup = read.backup
-    for at, destination in enumerate(backup.to or ()):
+    yield from _unparsable(root, parsed)
+    backup = parsed.backup
+    for index, destination in enumerate(backup.to or ()):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
-            yield _line(root, ["backup", "to", at]), f"`{destination}` is not an absolute path or a URL"
-    for at, recipient in enumerate(backup.recipients or ()):
+            yield _line_number(root, ["backup", "to", index]), f"`{destination}` is not an absolute path or a URL"
+    for index, recipient in enumerate(backup.recipients or ()):
         if recipient.startswith("@") and not recipient.startswith("@/"):
-            yield _line(root, ["backup", "recipients", at]), f"`{recipient}` is not an absolute path"
+            yield _line_number(root, ["backup", "recipients", index]), f"`{recipient}` is not an absolute path"
     if backup.metrics_file and not backup.metrics_file.startswith("/"):
-        yield _line(root, ["backup", "metrics-file"]), f"`{backup.metrics_file}` is not an absolute path"
+        yield _line_number(root, ["backup", "metrics-file"]), f"`{backup.metrics_file}` is not an absolute path"
     try:
         if backup.keep:
             retention.parse(backup.keep)
     except OrchestratorError as err:
-        yield _line(root, ["backup", "keep"]), str(err)
+        yield _line_number(root, ["backup", "keep"]), str(err)
 
 
-def _unparsable(root: yaml.Node | None, read: SettingsFile) -> Iterator[Mistake]:
+def _unparsable(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     checks: list[tuple[list[str | int], Callable[[], object]]] = []
-    for at, text in enumerate(read.move_first_of or ()):
-        checks.append((["move-first-of", at], partial(parse_exceptions, [text])))
-    for at, text in enumerate(read.evict_last or ()):
-        checks.append((["evict-last", at], partial(parse_selector, "evict-last", text)))
-    for at, text in enumerate(read.services.hosts or ()):
-        checks.append((["services", "hosts", at], partial(check_destination, text)))
-    for at, text in enumerate(read.services.units or ()):
-        checks.append((["services", "units", at], partial(parse_unit, text)))
-    for at, text in enumerate(read.interrupt or ()):
-        checks.append((["interrupt", at], partial(parse_workloads, [text])))
-    for at, text in enumerate(read.accept_at_risk or ()):
-        checks.append((["accept-at-risk", at], partial(parse_risk, "value ", text)))
+    for index, text in enumerate(parsed.move_first_of or ()):
+        checks.append((["move-first-of", index], partial(parse_exceptions, [text])))
+    for index, text in enumerate(parsed.evict_last or ()):
+        checks.append((["evict-last", index], partial(parse_selector, "evict-last", text)))
+    for index, text in enumerate(parsed.services.hosts or ()):
+        checks.append((["services", "hosts", index], partial(check_destination, text)))
+    for index, text in enumerate(parsed.services.units or ()):
+        checks.append((["services", "units", index], partial(parse_unit, text)))
+    for index, text in enumerate(parsed.interrupt or ()):
+        checks.append((["interrupt", index], partial(parse_workloads, [text])))
+    for index, text in enumerate(parsed.accept_at_risk or ()):
+        checks.append((["accept-at-risk", index], partial(parse_risk, "value ", text)))
     for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
-        text = getattr(read, key.replace("-", "_")) or "0"
+        text = getattr(parsed, key.replace("-", "_")) or "0"
         checks.append(([key], partial(duration, text, key)))
-    for place, check in checks:
+    for key_path, check in checks:
         try:
             check()
         except BadUsage as err:
-            yield _line(root, place), str(err)
+            yield _line_number(root, key_path), str(err)
 
 
 def _explain(message: str) -> tuple[str, list[str | int]]:
-    """Return an error of msgspec in plain words, and the place of the value."""
-    match = _WHERE.fullmatch(message)
-    what, path = (match["what"], match["path"] or "") if match else (message, "")
-    steps: list[str | int] = [name or int(at) for name, at in _PIECE.findall(path)]
-    unknown = re.fullmatch(r"Object contains unknown field `(.*)`", what)
+    """Return an error of msgspec in plain words, and the path to the value."""
+    match = _VALIDATION_ERROR.fullmatch(message)
+    problem, path = (match["what"], match["path"] or "") if match else (message, "")
+    key_path: list[str | int] = [name or int(index) for name, index in _PATH_SEGMENT.findall(path)]
+    unknown = re.fullmatch(r"Object contains unknown field `(.*)`", problem)
     if unknown:
-        near = unknown[1].strip().lower().replace("_", "-")
+        normalized = unknown[1].strip().lower().replace("_", "-")
         known = {k for kind in (SettingsFile, Backup, Services) for k in kind.__struct_encode_fields__}
         known.update(roll.KEYS)
-        meant = f": did you mean `{near}`?" if near in known and near != unknown[1] else ""
-        return f"`{unknown[1]}` is not a setting{meant}", [*steps, unknown[1]]
-    if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", what):
+        hint = f": did you mean `{normalized}`?" if normalized in known and normalized != unknown[1] else ""
+        return f"`{unknown[1]}` is not a setting{hint}", [*key_path, unknown[1]]
+    if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", problem):
         advice = "it has no value" if types[2] == "null" else _TYPES.get(types[1], "")
-        what += f": {advice}" if advice else ""
-    name = ".".join(str(step) for step in steps)
-    return f"{name}: {what}" if name else what, steps
+        problem += f": {advice}" if advice else ""
+    name = ".".join(str(segment) for segment in key_path)
+    return f"{name}: {problem}" if name else problem, key_path
 
 
-def _line(node: yaml.Node | None, steps: list[str | int]) -> int:
+def _line_number(node: yaml.Node | None, key_path: list[str | int]) -> int:
+    """Return the zero-based line of the value at this path, or of its closest ancestor."""
     line = 0
-    for step in steps:
+    for segment in key_path:
         if isinstance(node, yaml.MappingNode):
-            key, node = next(((k, v) for k, v in node.value if k.value == step), (None, None))
+            key, node = next(((k, v) for k, v in node.value if k.value == segment), (None, None))
             line = key.start_mark.line if key else line
-        elif isinstance(node, yaml.SequenceNode) and isinstance(step, int) and step < len(node.value):
-            node = node.value[step]
+        elif isinstance(node, yaml.SequenceNode) and isinstance(segment, int) and segment < len(node.value):
+            node = node.value[segment]
             line = node.start_mark.line if node else line
     return line

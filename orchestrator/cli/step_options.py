@@ -27,13 +27,12 @@ def with_options(tasks: Sequence[Task], given: Mapping[str, str], root: Any) -> 
             raise BadUsage(f"--var {name}: unknown drain option", remedy=f"use one of: {', '.join(DRAIN_VARIABLES)}")
         is_used = False
         for index, task in enumerate(changed):
-            for option in find_command(root, task.command.split())[0].params if task.command else ():
-                # The variable identifies a drain option. In other commands, the same flag has another meaning.
-                if scope == "drain" and option.envvar == DRAIN_VARIABLES[key]:
-                    flag = option.opts[0]
-                elif scope == f"step{index + 1}" and f"--{key}" in (*option.opts, *option.secondary_opts):
-                    flag = f"--{key}"
-                else:
+            if not task.command:
+                continue
+            command, _ = find_command(root, task.command.split())
+            for option in command.params:
+                flag = _matching_flag(option, scope, key, step_number=index + 1)
+                if flag is None:
                     continue
                 changed[index] = _with_option(task, option, flag, value.split("\n"))
                 is_used = True
@@ -41,6 +40,16 @@ def with_options(tasks: Sequence[Task], given: Mapping[str, str], root: Any) -> 
             steps = ", ".join(f"step{number} ({task.name})" for number, task in enumerate(tasks, start=1))
             raise BadUsage(f"--var {name}: no matching step has this option", remedy=f"the steps are: {steps}")
     return tuple(changed)
+
+
+def _matching_flag(option: Any, scope: str, key: str, *, step_number: int) -> str | None:
+    """Return the flag of a step's option if `SCOPE.KEY` refers to it."""
+    # The variable identifies a drain option. In other commands, the same flag has another meaning.
+    if scope == "drain" and option.envvar == DRAIN_VARIABLES[key]:
+        return str(option.opts[0])
+    if scope == f"step{step_number}" and f"--{key}" in (*option.opts, *option.secondary_opts):
+        return f"--{key}"
+    return None
 
 
 def _with_option(task: Task, option: Any, flag: str, texts: list[str]) -> Task:

@@ -12,7 +12,10 @@ from orchestrator.cli.machine_flags import Files, Strategy
 from orchestrator.cli.options import NODES, Accept
 from orchestrator.maintenance.host_updates.options import RebootPolicy
 
-VERSION, STRATEGY, OS, ADVANCED = "Version", "Strategy", "Operating system", "Advanced"
+VERSION = "Version"
+STRATEGY = "Strategy"
+OS = "Operating system"
+ADVANCED = "Advanced"
 
 To = Annotated[
     str,

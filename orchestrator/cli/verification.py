@@ -1,4 +1,4 @@
-"""Give the plan of a command its checks of the whole cluster, and report their result."""
+"""Add cluster-wide health checks to the plan of a command, and report their result."""
 
 from __future__ import annotations
 

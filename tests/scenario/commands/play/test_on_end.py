@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from orchestrator.cli.on_end import run_line
+from orchestrator.cli.on_end import run_script
 
 TELL = """\
 on-end: >-
@@ -102,18 +102,18 @@ def test_a_command_in_the_line_does_not_start_the_line_again(desk, settings):
 def test_hanging_hook_is_killed_with_its_children(tmp_path, capfd):
     os.mkfifo(tmp_path / "fifo")
 
-    problem = run_line(f"cat {tmp_path}/fifo; echo late", dict(os.environ), limit_s=0.1)
+    problem = run_script(f"cat {tmp_path}/fifo; echo late", dict(os.environ), limit_s=0.1)
 
     assert problem.endswith("0.1s")
     assert "late" not in capfd.readouterr().err
 
 
 def test_lines_end_with_the_first_that_fails(tmp_path):
-    problem = run_line(f"false\ntouch {tmp_path}/late", dict(os.environ))
+    problem = run_script(f"false\ntouch {tmp_path}/late", dict(os.environ))
 
     assert problem.endswith("code 1")
     assert not (tmp_path / "late").exists()
 
 
 def test_a_line_that_cannot_start_is_reported(capfd):
-    assert run_line("true", {"LONG": "x" * 200_000}).startswith("could not start: ")
+    assert run_script("true", {"LONG": "x" * 200_000}).startswith("could not start: ")
