@@ -81,29 +81,29 @@ def show(file: File = None, config: Config = None) -> None:
     Flags override all of these. Passwords in URLs are hidden.
     """
     path = _chosen_path(file, config)
-    known = settings_file.settings(path) if file or config or path.exists() else {}
+    file_values = settings_file.settings(path) if file or config or path.exists() else {}
     rows = []
     for key, variable in settings_file.VARIABLES.items():
         if variable in os.environ:
             rows.append((key, f"${variable}", os.environ[variable]))
-        elif variable in known:
-            rows.append((key, str(path), _on_one_line(known[variable])))
+        elif variable in file_values:
+            rows.append((key, str(path), _on_one_line(file_values[variable])))
         else:
             rows.append((key, "default", ""))
-    rows += _roll_rows(known.get(roll.CHECKS, RollSettings()), path)
+    rows += _roll_rows(file_values.get(roll.CHECKS, RollSettings()), path)
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")
 
 
-def _roll_rows(own: RollSettings, path: Path) -> list[tuple[str, str, str]]:
+def _roll_rows(from_file: RollSettings, path: Path) -> list[tuple[str, str, str]]:
     """Return the rows of the settings that have no environment variable."""
-    effective = roll.defaults().overridden_by(own)
+    effective = roll.defaults().overridden_by(from_file)
     values = (
-        (roll.CHECKS, bool(own.checks), check_names(effective.enabled_checks)),
-        ("health-timeout", own.timeout_s is not None, elapsed(effective.timeout_s or 0)),
-        ("load-balancer-delay", own.balancer_delay_s is not None, elapsed(effective.balancer_delay_s or 0)),
-        ("recovery-timeout", own.recovery_timeout_s is not None, elapsed(effective.recovery_timeout_s or 0)),
-        ("probe-pods", own.probe_pods is not None, str(effective.probe_pods).lower()),
+        (roll.CHECKS, bool(from_file.checks), check_names(effective.enabled_checks)),
+        ("health-timeout", from_file.timeout_s is not None, elapsed(effective.timeout_s or 0)),
+        ("load-balancer-delay", from_file.balancer_delay_s is not None, elapsed(effective.balancer_delay_s or 0)),
+        ("recovery-timeout", from_file.recovery_timeout_s is not None, elapsed(effective.recovery_timeout_s or 0)),
+        ("probe-pods", from_file.probe_pods is not None, str(effective.probe_pods).lower()),
     )
     return [(key, str(path) if is_set else "default", value) for key, is_set, value in values]
 

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
     from orchestrator.commands.forecast.saved import ClusterFiles
     from orchestrator.kube.model import Node
+    from orchestrator.maintenance.forecast.facts import NodeForecast
 
 _EVENT = "What to simulate"
 
@@ -118,7 +119,8 @@ def forecast(
     events = [name for name, on in {"drain": drain, "reboot": reboot, "remove": remove, "lost": lost}.items() if on]
     if len(events) > 1:
         raise BadUsage(f"--{events[0]} and --{events[1]} cannot be combined", remedy="use only one of them")
-    event, size = next(iter(events), "drain"), parse_size(max_unavailable)
+    event = events[0] if events else "drain"
+    size = parse_size(max_unavailable)
     if event in ("remove", "lost") and size != WaveSize(1):
         raise BadUsage(f"--max-unavailable cannot be used with --{event}", remedy="remove --max-unavailable")
     flags = DrainFlags(
@@ -133,43 +135,53 @@ def forecast(
         accept=accept,
         despite=despite,
     )
-    params, source = drain_params(flags), _source(files, common)
-    known = read_nodes(source)
-    names = _selected(selection, known)
+    params = drain_params(flags)
+    source = _source(files, common)
+    nodes = read_nodes(source)
+    names = _selected(selection, nodes)
     facts = read_facts(source, time.time(), drained={*names}, removed=remove)
     if lost:
-        found = node_loss.forecast(facts, names)
+        result = node_loss.forecast(facts, names)
     elif reboot:
-        control_planes = {node.name for node in known if node.control_plane}
+        control_planes = {node.name for node in nodes if node.control_plane}
         workers = [name for name in names if name not in control_planes]
         stages = plan.rebooted(workers, size.of(len(names)), [name for name in names if name in control_planes])
-        found = survey(source, stages, params, facts.now).forecast
+        result = survey(source, stages, params, facts.now).forecast
     else:
         stages = plan.drained(waves(names, size, facts.pods), removed=remove)
-        found = survey(source, stages, params, facts.now).forecast
+        result = survey(source, stages, params, facts.now).forecast
     if files:
-        moves = any(each.moves_first for node in found.handlings.values() for each in node.values())
-        unchecked = [_NO_DRY_RUNS] if moves else []
-        found = replace(found, notes=(*cast("ClusterFiles", source).notes(), *found.notes, *unchecked))
-    detailed, is_blocked = pods or common.verbose, any(each.stops for each in found.applications)
-    if not events and not detailed and is_blocked and _are_all_workers(names, known):
-        text = next_command.instead_of_draining_all(found)
+        result = _with_file_notes(result, cast("ClusterFiles", source))
+    detailed = pods or common.verbose
+    is_blocked = any(each.stops for each in result.applications)
+    if not events and not detailed and is_blocked and _selects_every_worker(names, nodes):
+        text = next_command.suggest_rolling_forecast(result)
     else:
-        suggested = None if files else next_command.carrying_out(event, names, size)
+        suggested = None if files else next_command.command_for_event(event, names, size)
         width = None if common.wide else room()
-        text = output.text(found, event, pods=detailed, width=width, command=suggested)
-    show(common.output, output.document(found, event), text, verbatim=True)
-    if found.refused:
+        text = output.text(result, event, pods=detailed, width=width, command=suggested)
+    show(common.output, output.document(result, event), text, verbatim=True)
+    if result.refused:
         raise typer.Exit(Refused.exit_code)
 
 
-def _are_all_workers(names: Sequence[str], nodes: Sequence[Node]) -> bool:
+def _with_file_notes(result: NodeForecast, files: ClusterFiles) -> NodeForecast:
+    """Add notes on what a forecast from saved files cannot know."""
+    notes = [*files.notes(), *result.notes]
+    if any(each.moves_first for node in result.handlings.values() for each in node.values()):
+        notes.append(_NO_DRY_RUNS)
+    return replace(result, notes=tuple(notes))
+
+
+def _selects_every_worker(names: Sequence[str], nodes: Sequence[Node]) -> bool:
+    """Return whether several nodes are selected, and only unschedulable control plane nodes remain."""
     return len(names) > 1 and all(node.name in names or (node.control_plane and obstacles(node)) for node in nodes)
 
 
 def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...]:
     """Apply the selection to a list of nodes. `NodeSelection.resolve` needs a cluster, and these may be from files."""
-    known, selector = [node.name for node in nodes], parse_selector("--selector", selection.selector)
+    known = [node.name for node in nodes]
+    selector = parse_selector("--selector", selection.selector)
     named = known_nodes(selection.nodes or (), known)
     skipped = known_nodes(split(selection.skip_nodes), known)
     matching = named or [node.name for node in nodes if selector.holds(node.labels)]

@@ -16,20 +16,23 @@ _COMMANDS = {"drain": ("drain", ("--ignore-daemonsets",)), "reboot": ("reboot", 
 _NOT_REPEATED = frozenset({*CONNECTION, *DISPLAY, "--drain", "--reboot", "--remove", "--pods", "--max-unavailable"})
 
 
-def carrying_out(event: str, nodes: Sequence[str], size: WaveSize) -> suggest.Suggestion | None:
+def command_for_event(event: str, nodes: Sequence[str], size: WaveSize) -> suggest.Suggestion | None:
     """Return the command that does what was forecast; None if no command accepts all typed options."""
     if event not in _COMMANDS:
         return None
     command, implied = _COMMANDS[event]
     repeated = [argument for argument in typed_arguments() if argument.option not in _NOT_REPEATED]
-    if not {argument.option for argument in repeated} <= {"", *options_of(command.split())}:
+    repeated_options = {argument.option for argument in repeated if argument.option}
+    if not repeated_options <= options_of(command.split()):
         return None
-    at_once = size.of(len(nodes))
-    pace = ("--max-unavailable", at_once) if at_once > 1 else ()
-    return suggest.orchestrator(command, *(word for argument in repeated for word in argument.words), *pace, *implied)
+    args = [word for argument in repeated for word in argument.words]
+    max_unavailable = size.of(len(nodes))
+    if max_unavailable > 1:
+        args += ["--max-unavailable", str(max_unavailable)]
+    return suggest.orchestrator(command, *args, *implied)
 
 
-def instead_of_draining_all(forecast: NodeForecast) -> str:
+def suggest_rolling_forecast(forecast: NodeForecast) -> str:
     """Return the screen for a drain of all workers, which users rarely mean. Nearly all rows would say the same."""
     blocked = count(sum(each.stops for each in forecast.applications), "workload")
     typed = (word for argument in typed_arguments() for word in argument.words)

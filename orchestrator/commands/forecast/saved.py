@@ -18,6 +18,7 @@ from orchestrator.commands.forecast.saved_objects import (
     NODE,
     POD,
     WEBHOOKS,
+    SavedKind,
     SavedObjects,
     display_name,
     save_hint,
@@ -67,11 +68,11 @@ class ClusterFiles:
         self._volumes_needed = False
         self._recent = RecentReads()
         for kind in (NODE, POD):
-            found = self._saved.manifests(kind)
-            if not any(manifest.get("status") for manifest in found):
-                what = "with a status" if found else "at all"
+            manifests = self._saved.manifests(kind)
+            if not any(manifest.get("status") for manifest in manifests):
+                what = "with a status" if manifests else "at all"
                 causes = "".join(f" ({problem})" for problem in self._saved.problems)
-                message = f"the files contain no {kind[0].lower()}s {what}{causes}"
+                message = f"the files contain no {kind.name.lower()}s {what}{causes}"
                 raise BadUsage(message, remedy=save_hint())
 
     def notes(self) -> tuple[str, ...]:
@@ -82,20 +83,20 @@ class ClusterFiles:
         return (*self._saved.problems, *gaps)
 
     def _require(self, kind: str, group: str) -> None:
-        if not self._saved.has((kind, group)):
+        if not self._saved.has(SavedKind(kind, group)):
             raise ApiForbidden(f"the files contain no {kind}", remedy=save_hint())
 
     def _read(self, kind: str, group: str, shape: type[T], convert: Callable[[T], F]) -> list[F]:
         """Decode and convert the objects of a kind."""
-        found = []
-        for path, manifest in self._saved.with_paths((kind, group)):
+        objects = []
+        for path, manifest in self._saved.with_paths(SavedKind(kind, group)):
             try:
-                found.append(convert(decoder(shape).decode(msgspec.json.encode(manifest))))
+                objects.append(convert(decoder(shape).decode(msgspec.json.encode(manifest))))
             except (msgspec.MsgspecError, ValueError, KeyError, TypeError, RecursionError) as err:
                 cause = f"the field {err} is missing" if isinstance(err, KeyError) else str(err)
                 remedy = f"fix the file, or {save_hint()}"
                 raise BadUsage(f"{path}: {kind} {display_name(manifest)}: {cause}", remedy=remedy) from err
-        return found
+        return objects
 
     def nodes(self) -> tuple[Node, ...]:
         return tuple(sorted(self._read("Node", "", wire.NodeObject, _node), key=lambda node: node.name))
@@ -113,10 +114,10 @@ class ClusterFiles:
     def workloads(self) -> tuple[Workload, ...]:
         if saved_gaps.lacks_all_controllers(self._saved):
             raise ApiForbidden("the files contain no controllers", remedy=save_hint())
-        found: list[Workload] = []
+        objects: list[Workload] = []
         for kind, group in sorted(LISTED):
-            found += self._read(kind, group, wire.WorkloadObject, partial(wire.WorkloadObject.fact, kind=kind))
-        return tuple(found)
+            objects += self._read(kind, group, wire.WorkloadObject, partial(wire.WorkloadObject.fact, kind=kind))
+        return tuple(objects)
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
         if any(owner.kind == DEPLOYMENT for owner in self._saved.pods_by_owner):
@@ -128,8 +129,8 @@ class ClusterFiles:
         return self._services()
 
     def _services(self) -> tuple[Service, ...]:
-        found = self._read("Service", "", wire.ServiceObject, wire.ServiceObject.fact)
-        return tuple(service for service in found if service.selector)
+        objects = self._read("Service", "", wire.ServiceObject, wire.ServiceObject.fact)
+        return tuple(service for service in objects if service.selector)
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
         if any(pod.claims for pod in self.pods()):
@@ -145,20 +146,23 @@ class ClusterFiles:
 
     def webhooks(self) -> tuple[Webhook, ...]:
         shape = wirescheduling.WebhooksObject
-        configurations = [hooks for kind, group in WEBHOOKS for hooks in self._read(kind, group, shape, shape.facts)]
-        return tuple(hook for hooks in configurations for hook in hooks)
+        webhooks: list[Webhook] = []
+        for kind, group in WEBHOOKS:
+            for configuration in self._read(kind, group, shape, shape.facts):
+                webhooks += configuration
+        return tuple(webhooks)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         self._require("Namespace", "")
-        found = self._read("Namespace", "", wirescheduling.NamedObject, lambda namespace: namespace.metadata)
-        return {metadata.name: metadata.labels or {} for metadata in found}
+        objects = self._read("Namespace", "", wirescheduling.NamedObject, lambda namespace: namespace.metadata)
+        return {metadata.name: metadata.labels or {} for metadata in objects}
 
     def autoscaled(self) -> bool:
         return self._saved.get(CONFIG_MAP, "kube-system", AUTOSCALER_STATUS) is not None
 
     def policies(self) -> tuple[PolicySelector, ...]:
-        found = self._read("NetworkPolicy", "networking.k8s.io", wire.PolicyObject, lambda p: [*p.selectors()])
-        return tuple(selector for selectors in found for selector in selectors)
+        objects = self._read("NetworkPolicy", "networking.k8s.io", wire.PolicyObject, lambda p: [*p.selectors()])
+        return tuple(selector for selectors in objects for selector in selectors)
 
     def policy_engines(self) -> tuple[str, ...]:
         return ()

@@ -1,7 +1,7 @@
 """Find what is missing from saved files, by comparing their objects with each other. Pure.
 
-`kubectl get` leaves no trace of a kind without objects, so some notes can only say "if". Their commands use `--raw`,
-whose response has the kind even if the list is empty: following a note always removes it.
+`kubectl get` prints nothing for a kind without objects, so an empty kind looks like one that was not saved. The notes
+therefore suggest `kubectl get --raw`, whose response states the kind even if the list is empty.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from orchestrator import suggest
 from orchestrator.commands.forecast.saved_objects import (
     CONFIG_MAP,
+    CONTROLLERS,
     DEPLOYMENT,
     JOB,
     NAMESPACE,
@@ -22,7 +23,8 @@ from orchestrator.commands.forecast.saved_objects import (
     SERVICE,
     VOLUME,
     WEBHOOKS,
-    Kind,
+    Manifest,
+    SavedKind,
     SavedObjects,
     SavedOwner,
     display_name,
@@ -30,7 +32,6 @@ from orchestrator.commands.forecast.saved_objects import (
     namespace_of,
 )
 from orchestrator.kube.model import AUTOSCALER_STATUS, Budget, PersistentVolume, Pod, Service
-from orchestrator.kube.workloads import LISTED
 from orchestrator.text import names
 
 #: The status field in which a controller counts its pods, if it is not `replicas`.
@@ -70,23 +71,25 @@ def find(saved: SavedObjects, pods: Sequence[Pod], pdbs: Sequence[Budget], servi
 def find_in_volumes(saved: SavedObjects, pods: Sequence[Pod], volumes: Sequence[PersistentVolume]) -> list[str]:
     """Return a note if PersistentVolumes are missing."""
     if not saved.has(VOLUME):
-        return [f"The files contain no PersistentVolumes, so unused local volumes are not reported. {_save(VOLUME)}"]
+        return [
+            f"The files contain no PersistentVolumes, so unused local volumes are not reported. {_save_hint(VOLUME)}"
+        ]
     used = {f"{pod.namespace}/{claim}" for pod in pods if pod.node and not pod.finished for claim in pod.claims}
     if missing := sorted(used - {volume.claim for volume in volumes}):
-        return [f"The PersistentVolumes of these PVCs are not in the files: {names(missing)}. {_save(VOLUME)}"]
+        return [f"The PersistentVolumes of these PVCs are not in the files: {names(missing)}. {_save_hint(VOLUME)}"]
     return []
 
 
 def lacks_all_controllers(saved: SavedObjects) -> bool:
     """Return whether pods have controllers, but no kind of controller was saved."""
-    return not any(map(saved.has, LISTED)) and bool(saved.pods_by_owner)
+    return not any(map(saved.has, CONTROLLERS)) and bool(saved.pods_by_owner)
 
 
-def _save_pods() -> str:
+def _save_pods_hint() -> str:
     return f"Save all pods with: {suggest.kubectl('get pods -A -o json --show-managed-fields')} > pods.json"
 
 
-def _save(*kinds: Kind) -> str:
+def _save_hint(*kinds: SavedKind) -> str:
     commands = []
     for kind, group in kinds:
         resource = f"{kind.lower()}s"
@@ -100,7 +103,7 @@ def _only_from(what: str, namespaces: set[str]) -> str:
     return f"The files contain {what} only from {noun} {names(sorted(namespaces))}, as if saved without -A."
 
 
-def _from_one_namespace(saved: SavedObjects, kind: Kind) -> bool:
+def _from_one_namespace(saved: SavedObjects, kind: SavedKind) -> bool:
     """Return whether a kind may have been saved without -A, although the pods were not."""
     if kind in saved.cluster_wide or kind in saved.typed_lists:
         return False
@@ -109,43 +112,45 @@ def _from_one_namespace(saved: SavedObjects, kind: Kind) -> bool:
 
 def _missing_pdbs(saved: SavedObjects) -> Iterator[str]:
     if not saved.has(PDB):
-        yield f"The files contain no PodDisruptionBudgets. If the cluster has any, they may block a drain. {_save(PDB)}"
+        hint = _save_hint(PDB)
+        yield f"The files contain no PodDisruptionBudgets. If the cluster has any, they may block a drain. {hint}"
     elif _from_one_namespace(saved, PDB):
-        yield f"{_only_from('PodDisruptionBudgets', saved.namespaces_with(PDB))} {_save(PDB)}"
+        yield f"{_only_from('PodDisruptionBudgets', saved.namespaces_with(PDB))} {_save_hint(PDB)}"
 
 
 def _missing_services(saved: SavedObjects) -> Iterator[str]:
     if _from_one_namespace(saved, SERVICE):
-        yield f"{_only_from('Services', saved.namespaces_with(SERVICE))} {_save(SERVICE)}"
+        yield f"{_only_from('Services', saved.namespaces_with(SERVICE))} {_save_hint(SERVICE)}"
 
 
 def _missing_namespaces(saved: SavedObjects) -> Iterator[str]:
     known = {manifest["metadata"]["name"] for manifest in saved.manifests(NAMESPACE)}
     with_pods = saved.namespaces_with(POD)
     # Where controllers were saved, `_missing_pods` checks their pods.
-    unchecked = known - saved.namespaces_with(POD, *LISTED) - _NAMESPACES_WITHOUT_PODS
+    unchecked = known - saved.namespaces_with(POD, *CONTROLLERS) - _NAMESPACES_WITHOUT_PODS
     if POD not in saved.cluster_wide and (unchecked or not known):
-        yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_save_pods()}"
+        yield f"{_only_from('pods', with_pods)} Pods in other namespaces are not in the forecast. {_save_pods_hint()}"
     if saved.has(NAMESPACE) and (missing := sorted(with_pods - known)):
-        yield f"These Namespaces are not in the files: {names(missing)}. Their labels are unknown. {_save(NAMESPACE)}"
+        hint = _save_hint(NAMESPACE)
+        yield f"These Namespaces are not in the files: {names(missing)}. Their labels are unknown. {hint}"
 
 
 def _missing_pods(saved: SavedObjects, pods: dict[str, list[Pod]], pdbs: Sequence[Budget]) -> Iterator[str]:
-    short = []
-    for kind in sorted(LISTED):
+    incomplete = []
+    for kind in sorted(CONTROLLERS):
         for manifest in saved.manifests(kind):
             if kind == REPLICA_SET and manifest["metadata"].get("ownerReferences"):
                 continue  # its Deployment counts the pods
             owner = SavedOwner(kind, namespace_of(manifest), manifest["metadata"]["name"])
-            reported = manifest.get("status", {}).get(_POD_COUNT.get(kind[0], "replicas"), 0)
+            reported = manifest.get("status", {}).get(_POD_COUNT.get(kind.name, "replicas"), 0)
             if isinstance(reported, int) and saved.pods_by_owner[owner] < reported:
-                short.append(f"{owner} ({saved.pods_by_owner[owner]} of {reported})")
+                incomplete.append(f"{owner} ({saved.pods_by_owner[owner]} of {reported})")
     for pdb in pdbs:
         covered = sum(map(pdb.covers, pods[pdb.namespace]))
         if pdb.selector is not None and covered < pdb.healthy:
-            short.append(f"PodDisruptionBudget {pdb.key} ({covered} of {pdb.healthy})")
-    if short:
-        yield f"The files contain fewer pods than these objects report: {names(short)}. {_save_pods()}"
+            incomplete.append(f"PodDisruptionBudget {pdb.key} ({covered} of {pdb.healthy})")
+    if incomplete:
+        yield f"The files contain fewer pods than these objects report: {names(incomplete)}. {_save_pods_hint()}"
 
 
 def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
@@ -154,11 +159,11 @@ def _missing_nodes(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
     if missing := sorted(used - known):
         yield (
             f"Pods run on nodes that are not in the files: {names(missing)}. "
-            f"The forecast places no pods on them. {_save(NODE)}"
+            f"The forecast places no pods on them. {_save_hint(NODE)}"
         )
     # With controllers, `_missing_pods` knows whether a node is really empty.
-    if not any(map(saved.has, LISTED)) and (empty := sorted(known - used)):
-        yield f"The files contain no pods on {names(empty)}, so these nodes count as empty. {_save_pods()}"
+    if not any(map(saved.has, CONTROLLERS)) and (empty := sorted(known - used)):
+        yield f"The files contain no pods on {names(empty)}, so these nodes count as empty. {_save_pods_hint()}"
 
 
 def _missing_controllers(saved: SavedObjects) -> Iterator[str]:
@@ -171,7 +176,7 @@ def _missing_controllers(saved: SavedObjects) -> Iterator[str]:
         kinds = sorted({owner.kind for owner in missing})
         yield (
             f"The controllers of some pods are not in the files: {names(sorted(map(str, missing)))}. "
-            f"The verdicts for these pods may be wrong. {_save(*kinds)}"
+            f"The verdicts for these pods may be wrong. {_save_hint(*kinds)}"
         )
 
 
@@ -183,8 +188,8 @@ def _missing_webhooks(saved: SavedObjects, pods: dict[str, list[Pod]], services:
     served = (service.selector.items() <= pod.labels.items() for service in services for pod in pods[service.namespace])
     if saved.has(SERVICE) and not any(served):
         return
-    what = "admission webhook configurations" if len(missing) == len(WEBHOOKS) else f"{missing[0][0]}s"
-    yield f"The files contain no {what}. If the cluster has any, they may reject new pods. {_save(*missing)}"
+    what = "admission webhook configurations" if len(missing) == len(WEBHOOKS) else f"{missing[0].name}s"
+    yield f"The files contain no {what}. If the cluster has any, they may reject new pods. {_save_hint(*missing)}"
 
 
 def _missing_autoscaler(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
@@ -209,13 +214,17 @@ def _missing_managed_fields(saved: SavedObjects, pods: Sequence[Pod]) -> Iterato
     for pod in pods:
         if pod.controller is None or pod.mirror or pod.finished:
             continue
-        if kind_of({"kind": pod.controller.kind, "apiVersion": pod.controller.api_version}) not in LISTED:
+        if kind_of({"kind": pod.controller.kind, "apiVersion": pod.controller.api_version}) not in CONTROLLERS:
             unknown.append(pod.key)
     if unknown:
         yield (
             "The pods have no managedFields, so the forecast cannot tell whether an operator pins these pods to their "
-            f"nodes: {names(unknown)}. {_save_pods()}"
+            f"nodes: {names(unknown)}. {_save_pods_hint()}"
         )
+
+
+def _object_names(kind: SavedKind, manifests: Sequence[Manifest]) -> str:
+    return names([f"{kind.name} {display_name(manifest)}" for manifest in manifests])
 
 
 def _missing_fields(saved: SavedObjects) -> Iterator[str]:
@@ -227,15 +236,15 @@ def _missing_fields(saved: SavedObjects) -> Iterator[str]:
         else:
             incomplete = [each for each in manifests if not each.get("status")]
         if incomplete:
-            listed = names([f"{kind[0]} {display_name(manifest)}" for manifest in incomplete])
-            yield f"These objects have no status: {listed}. {effect}"
+            yield f"These objects have no status: {_object_names(kind, incomplete)}. {effect}"
     for kind, field in ((NODE, "allocatable"), (NODE, "conditions"), (POD, "phase")):
         partial = [each for each in saved.manifests(kind) if each.get("status") and not each["status"].get(field)]
         if partial:
-            listed = names([f"{kind[0]} {display_name(manifest)}" for manifest in partial])
+            listed = _object_names(kind, partial)
             yield f"These objects have no status.{field}, so the forecast may be wrong: {listed}."
     for kind in (POD, PDB, VOLUME):
-        if bare := [f"{kind[0]} {display_name(each)}" for each in saved.manifests(kind) if not each.get("spec")]:
-            yield f"These objects have no spec, so the forecast may be wrong: {names(bare)}."
+        without_spec = [each for each in saved.manifests(kind) if not each.get("spec")]
+        if without_spec:
+            yield f"These objects have no spec, so the forecast may be wrong: {_object_names(kind, without_spec)}."
     if saved.without_namespace:
         yield f"These objects have no namespace, so the forecast uses `default`: {names(saved.without_namespace)}."

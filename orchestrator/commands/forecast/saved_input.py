@@ -10,6 +10,7 @@ from typing import Any
 
 from orchestrator import suggest
 from orchestrator.commands.forecast.saved_objects import (
+    CONTROLLERS,
     GET_ALL,
     PDB,
     POD,
@@ -21,7 +22,6 @@ from orchestrator.commands.forecast.saved_objects import (
 )
 from orchestrator.commands.forecast.saved_values import TEXT_FIELDS, normalize
 from orchestrator.errors import BadUsage
-from orchestrator.kube.workloads import LISTED
 from orchestrator.maintenance.exports.layout import ENCRYPTED, LEFT_OUT
 from orchestrator.maintenance.exports.read_content import as_text, read_stream
 from orchestrator.maintenance.exports.read_export import (
@@ -42,7 +42,7 @@ STDIN = Path("-")
 _SUFFIXES = (*MANIFEST_SUFFIXES, ".jsonl", ".ndjson")
 #: Secrets of an export, and the container logs of `kubectl cluster-info dump`.
 _IRRELEVANT = (ENCRYPTED, LEFT_OUT, "/logs.txt")
-_NAMESPACED = LISTED | {POD, PDB, SERVICE}
+_NAMESPACED = CONTROLLERS | {POD, PDB, SERVICE}
 _WATCH_EVENTS = ("ADDED", "MODIFIED", "DELETED", "BOOKMARK", "ERROR")
 
 #: Source: kubectl, `clusterinfo_dump.go`: without --output-directory, the logs are printed between the lists.

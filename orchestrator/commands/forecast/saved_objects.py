@@ -15,16 +15,29 @@ _NEEDED = "nodes,ns,all,pdb,pv,netpol,mutatingwebhookconfigurations,validatingwe
 GET_ALL = suggest.kubectl("get", _NEEDED, "-A", "-o", "json", "--show-managed-fields")
 
 Manifest = Mapping[str, Any]
-#: A kind and its API group.
-Kind = tuple[str, str]
 
-NODE, POD, NAMESPACE, SERVICE = ("Node", ""), ("Pod", ""), ("Namespace", ""), ("Service", "")
-CONFIG_MAP, VOLUME = ("ConfigMap", ""), ("PersistentVolume", "")
-DEPLOYMENT, REPLICA_SET, JOB = ("Deployment", "apps"), ("ReplicaSet", "apps"), ("Job", "batch")
-PDB = ("PodDisruptionBudget", "policy")
+
+class SavedKind(NamedTuple):
+    """A kind and its API group."""
+
+    name: str
+    group: str
+
+
+CONTROLLERS = frozenset(SavedKind(name, group) for name, group in LISTED)
+NODE = SavedKind("Node", "")
+POD = SavedKind("Pod", "")
+NAMESPACE = SavedKind("Namespace", "")
+SERVICE = SavedKind("Service", "")
+CONFIG_MAP = SavedKind("ConfigMap", "")
+VOLUME = SavedKind("PersistentVolume", "")
+DEPLOYMENT = SavedKind("Deployment", "apps")
+REPLICA_SET = SavedKind("ReplicaSet", "apps")
+JOB = SavedKind("Job", "batch")
+PDB = SavedKind("PodDisruptionBudget", "policy")
 WEBHOOKS = (
-    ("MutatingWebhookConfiguration", "admissionregistration.k8s.io"),
-    ("ValidatingWebhookConfiguration", "admissionregistration.k8s.io"),
+    SavedKind("MutatingWebhookConfiguration", "admissionregistration.k8s.io"),
+    SavedKind("ValidatingWebhookConfiguration", "admissionregistration.k8s.io"),
 )
 
 
@@ -36,21 +49,22 @@ def save_hint() -> str:
 class SavedOwner(NamedTuple):
     """The built-in controller of a pod."""
 
-    kind: Kind
+    kind: SavedKind
     namespace: str
     name: str
 
     def __str__(self) -> str:
-        return f"{self.kind[0]} {self.namespace}/{self.name}"
+        return f"{self.kind.name} {self.namespace}/{self.name}"
 
 
-def kind_of(typed: Manifest) -> Kind:
+def kind_of(typed: Manifest) -> SavedKind:
     """Return the kind of an object or of an owner reference."""
-    kind, group = typed["kind"], typed.get("apiVersion", "").rpartition("/")[0]
+    kind = typed["kind"]
+    group = typed.get("apiVersion", "").rpartition("/")[0]
     # Source: Kubernetes, "Deprecated API Migration Guide", v1.16: these kinds moved from extensions to apps.
-    if group == "extensions" and (kind, "apps") in LISTED:
-        return kind, "apps"
-    return kind, group
+    if group == "extensions" and (kind, "apps") in CONTROLLERS:
+        return SavedKind(kind, "apps")
+    return SavedKind(kind, group)
 
 
 def namespace_of(manifest: Manifest) -> str:
@@ -63,13 +77,26 @@ def display_name(manifest: Manifest) -> str:
     return f"{namespace_of(manifest)}/{manifest['metadata']['name']}".removeprefix("/")
 
 
+class SavedManifest(NamedTuple):
+    """An object, and the file that it came from."""
+
+    path: str
+    manifest: Manifest
+
+
+def _namespace_and_name(manifest: Manifest) -> tuple[str, str]:
+    return namespace_of(manifest), manifest["metadata"]["name"]
+
+
 class SavedObjects:
     """Objects, and what the files show about how they were saved."""
 
     def __init__(self, objects: Iterable[tuple[str, Manifest]] = ()) -> None:
-        self._objects: dict[Kind, dict[tuple[str, str], tuple[str, Manifest]]] = defaultdict(dict)
-        self.typed_lists: set[Kind] = set()  # kinds that were saved as a list of their own, which may be empty
-        self.cluster_wide: set[Kind] = set()  # kinds that were evidently saved from all namespaces
+        self._objects: dict[SavedKind, dict[tuple[str, str], SavedManifest]] = defaultdict(
+            dict
+        )  # by namespace and name
+        self.typed_lists: set[SavedKind] = set()  # kinds that were saved as a list of their own, which may be empty
+        self.cluster_wide: set[SavedKind] = set()  # kinds that were evidently saved from all namespaces
         self.without_namespace: list[str] = []  # namespaced objects that were put into `default`
         self.problems: list[str] = []  # notes about the files themselves
         for path, manifest in objects:
@@ -77,30 +104,30 @@ class SavedObjects:
 
     def add(self, path: str, manifest: Manifest) -> None:
         """Add an object, or replace the one with the same name."""
-        self._objects[kind_of(manifest)][namespace_of(manifest), manifest["metadata"]["name"]] = path, manifest
+        self._objects[kind_of(manifest)][_namespace_and_name(manifest)] = SavedManifest(path, manifest)
 
     def remove(self, manifest: Manifest) -> None:
         """Remove an object, if it is there."""
-        self._objects[kind_of(manifest)].pop((namespace_of(manifest), manifest["metadata"]["name"]), None)
+        self._objects[kind_of(manifest)].pop(_namespace_and_name(manifest), None)
 
-    def has(self, kind: Kind) -> bool:
+    def has(self, kind: SavedKind) -> bool:
         """Return whether the kind was saved, even if the cluster has no such objects."""
         return bool(self._objects[kind]) or kind in self.typed_lists
 
-    def get(self, kind: Kind, namespace: str, name: str) -> Manifest | None:
+    def get(self, kind: SavedKind, namespace: str, name: str) -> Manifest | None:
         """Return an object, or None."""
-        found = self._objects[kind].get((namespace, name))
-        return found[1] if found else None
+        saved = self._objects[kind].get((namespace, name))
+        return saved.manifest if saved else None
 
-    def with_paths(self, kind: Kind) -> list[tuple[str, Manifest]]:
+    def with_paths(self, kind: SavedKind) -> list[SavedManifest]:
         """Return the objects of a kind, each with the name of its file."""
         return list(self._objects[kind].values())
 
-    def manifests(self, kind: Kind) -> list[Manifest]:
+    def manifests(self, kind: SavedKind) -> list[Manifest]:
         """Return the objects of a kind."""
         return [manifest for _, manifest in self._objects[kind].values()]
 
-    def namespaces_with(self, *kinds: Kind) -> set[str]:
+    def namespaces_with(self, *kinds: SavedKind) -> set[str]:
         """Return the namespaces that contain objects of these kinds."""
         return {namespace for kind in kinds for namespace, _ in self._objects[kind]}
 
@@ -126,6 +153,6 @@ class SavedObjects:
 
 def _controller(manifest: Manifest) -> SavedOwner | None:
     for reference in manifest["metadata"].get("ownerReferences") or ():
-        if reference.get("controller") and kind_of(reference) in LISTED:
+        if reference.get("controller") and kind_of(reference) in CONTROLLERS:
             return SavedOwner(kind_of(reference), namespace_of(manifest), reference["name"])
     return None

@@ -6,8 +6,7 @@ import json
 import re
 from typing import Any
 
-from orchestrator.commands.forecast.saved_objects import PDB, kind_of
-from orchestrator.kube.workloads import LISTED
+from orchestrator.commands.forecast.saved_objects import CONTROLLERS, PDB, kind_of
 from orchestrator.maintenance.exports.read_manifests import MAX_DEPTH, TOO_DEEP
 
 _STRING_MAPS = frozenset({"labels", "annotations", "matchLabels", "nodeSelector", "selector"})
@@ -20,20 +19,20 @@ _TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d(?:\.\d+)?) ?(Z|[
 
 def normalize(manifest: dict[str, Any]) -> dict[str, Any]:
     """Return a copy with the API server's types and defaults. Raise ValueError if it is nested too deeply."""
-    found: dict[str, Any] = _normalize(manifest, "", 0)
-    spec = found.get("spec")
+    normalized: dict[str, Any] = _normalize(manifest, "", 0)
+    spec = normalized.get("spec")
     if not isinstance(spec, dict):
-        return found
-    kind = kind_of(found)
+        return normalized
+    kind = kind_of(normalized)
     # Source: `pkg/apis/apps/v1/defaults.go`: the default is one replica.
-    if kind in LISTED and kind[0] not in ("DaemonSet", "Job"):
+    if kind in CONTROLLERS and kind.name not in ("DaemonSet", "Job"):
         spec.setdefault("replicas", 1)
     # Source: Kubernetes, "Deprecated API Migration Guide", v1.25: in v1beta1, an empty selector selects no pods.
-    if kind == PDB and found["apiVersion"] == "policy/v1beta1":
+    if kind == PDB and normalized["apiVersion"] == "policy/v1beta1":
         selector = spec.get("selector")
         if isinstance(selector, dict) and not any(selector.values()):
             del spec["selector"]
-    return found
+    return normalized
 
 
 def _normalize(value: Any, field: str, depth: int) -> Any:

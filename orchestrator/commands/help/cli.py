@@ -46,7 +46,8 @@ def show_help(
 
     For a command without a page of its own, this shows its --help.
     """
-    words, root = topic or [], context.find_root()
+    words = topic or []
+    root = context.find_root()
     query = " ".join(words)
     if not words:
         write(_contents())
@@ -73,7 +74,7 @@ def _show(page: manual.ManualPage) -> None:
 def _contents() -> str:
     lines = []
     for part in manual.PARTS.values():
-        lines += [f"{part}:", *_listed(page for page in manual.pages().values() if page.part == part), ""]
+        lines += [f"{part}:", *_topic_rows(page for page in manual.pages().values() if page.part == part), ""]
     return "\n".join([*lines, f"To read or search: {suggest.orchestrator('help TOPIC')}", ""])
 
 
@@ -85,8 +86,11 @@ def _search_results(query: str, root: Any) -> str:
         raise BadUsage(
             f'nothing in the manual matches "{query}"', remedy=f"to list the topics: {suggest.orchestrator('help')}"
         )
-    lines = [f'Pages about "{query}":', *_listed(pages), ""] if pages else []
-    lines += ["Commands:", *(f"  {name}" for name in commands), ""] if commands else []
+    lines = []
+    if pages:
+        lines += [f'Pages about "{query}":', *_topic_rows(pages), ""]
+    if commands:
+        lines += ["Commands:", *(f"  {name}" for name in commands), ""]
     best = pages[0].topic if pages else commands[0]
     return "\n".join([*lines, f"To read one: {suggest.orchestrator(f'help {best}')}", ""])
 
@@ -96,6 +100,6 @@ def _subcommands(root: Any, group: str) -> Iterable[str]:
     return subcommands
 
 
-def _listed(pages: Iterable[manual.ManualPage]) -> list[str]:
+def _topic_rows(pages: Iterable[manual.ManualPage]) -> list[str]:
     longest = max(map(len, manual.pages()))
     return [f"  {line}" for line in rows_of([(page.topic.ljust(longest), page.title) for page in pages], _width() - 2)]

@@ -27,6 +27,7 @@ OLD_TOPICS = {
 }
 #: These pages mention everything, so a search only lists them if no other page matches.
 _SEARCHED_LAST = frozenset({"commands", "measurements", "output"})
+#: A relative Markdown link, `[text](path#anchor)`. The groups are the text and the path.
 _LINK = re.compile(r"\[([^\]]+)\]\((?!https?:)([^)#]*)(?:#[^)]*)?\)")
 _MAX_RESULTS = 5
 _TITLE_WEIGHT = 100

@@ -79,12 +79,12 @@ def os_upgrade(
     list them in --packages.
     """
     check_strategy(updates.strategy)
-    new = read_machines(machines, hooks.hook_timeout)
-    check_machines(new, updates.strategy)
-    if files and not new:
+    new_machines = read_machines(machines, hooks.hook_timeout)
+    check_machines(new_machines, updates.strategy)
+    if files and not new_machines:
         raise BadUsage(
             "--files only applies to new machines", remedy="remove it, or add --machines or --create-machine"
         )
     hosts = HostOptions(selection=select(updates.packages, updates.exclude), policy=updates.reboot)
-    strategy = WorkerStrategy(updates.strategy, new, tuple(files or ()))
+    strategy = WorkerStrategy(updates.strategy, new_machines, tuple(files or ()))
     maintain_hosts(selection, hosts, strategy, flags=flags, drains=drains, hooks=hooks, common=common)

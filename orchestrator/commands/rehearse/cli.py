@@ -25,7 +25,7 @@ from orchestrator.commands.rehearse import output, production
 from orchestrator.commands.rehearse.command import REPOSITORY, Rehearsal, Settings, check_upgrades
 from orchestrator.commands.rehearse.copy import read_production
 from orchestrator.commands.rehearse.production import Production
-from orchestrator.commands.rehearse.steps import BINARIES, rehearsed
+from orchestrator.commands.rehearse.steps import BINARIES, steps_for_copy
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BadUsage, Refused
@@ -123,28 +123,29 @@ def rehearse(
         if file:
             check_output_file(file, flag)
     if save:
-        known = _read_cluster(common, saved)
-        replace_file(save, msgspec.json.format(msgspec.json.encode(known)))
-        say(f"Saved {count(len(known.nodes), 'node')} and {count(len(known.applications), 'workload')} to {save}")
+        original = _read_cluster(common, saved)
+        replace_file(save, msgspec.json.format(msgspec.json.encode(original)))
+        say(f"Saved {count(len(original.nodes), 'node')} and {count(len(original.applications), 'workload')} to {save}")
         return
     if what is None:
         example = suggest.orchestrator("rehearse upgrade")
         raise BadUsage("nothing to rehearse: WHAT is missing", remedy=f"pass a playbook, or run: {example}")
     if report and report.suffix not in _FORMATS:
         raise BadUsage(f'invalid --report "{report}": unknown format', remedy=f"use one of {', '.join(_FORMATS)}")
-    tasks = _upgrade(to, flags or ()) if what == UPGRADE else _playbook(what, to, flags, variable or ())
-    known = _read_cluster(common, saved)
-    check_upgrades(known, tasks)
+    tasks = _upgrade_tasks(to, flags or ()) if what == UPGRADE else _playbook_tasks(what, to, flags, variable or ())
+    original = _read_cluster(common, saved)
+    check_upgrades(original, tasks)
     # Binaries are for hosts without packages, which is what kind's nodes are.
     uses_binaries = any(task.command.startswith("upgrade ") and task.flags.keys() & BINARIES for task in tasks)
     repository = "" if uses_binaries else package_repo
-    rehearsal = Rehearsal(known, Settings(max_nodes, node_image, repository, keep_cluster), SystemClock(), say)
-    steps, left_out = rehearsed(
+    settings = Settings(max_nodes=max_nodes, image=node_image, repository=repository, keep=keep_cluster)
+    rehearsal = Rehearsal(original, settings, SystemClock(), say)
+    steps, left_out = steps_for_copy(
         tasks, lambda name: options_of(name.split()), rehearsal.plan.names, str(rehearsal.backups)
     )
     with interrupted_by_sigterm(), rehearsal.copy() as copy:
         run = rehearsal.run(copy, steps, f"rehearsal of {what}")
-    result = output.result(known, rehearsal.plan, what, run, [*left_out, *rehearsal.left_out])
+    result = output.result(original, rehearsal.plan, what, run, [*left_out, *rehearsal.left_out])
     _report(run, report, [f"rehearsal of {what}: {problem}" for problem in result.wrong])
     show(common.output, result, output.text(result))
     if not result.ok:
@@ -178,11 +179,12 @@ def _read_cluster(common: Common, saved: Path | None) -> Production:
         raise BadUsage(f"{saved} is not a saved cluster: {err}", remedy=remedy) from err
 
 
-def _upgrade(to: str, flags: Sequence[str]) -> list[Task]:
-    words = ("upgrade", "apply", *([f"--to={to}"] if to else []), *flags)
-    if mistake := usage_mistake(words):
+def _upgrade_tasks(to: str, flags: Sequence[str]) -> list[Task]:
+    version_flags = [f"--to={to}"] if to else []
+    args = ("upgrade", "apply", *version_flags, *flags)
+    if mistake := usage_mistake(args):
         raise BadUsage(mistake, remedy=suggest.orchestrator("upgrade apply --help"))
-    task = spelled_out(root_command(), Task(0, UPGRADE, "upgrade apply"), words)
+    task = with_canonical_flags(root_command(), Task(0, UPGRADE, "upgrade apply"), args)
     if refused := [flag for flag in task.flags if f"--{flag}" in OF_PLAY - {"--window"}]:
         raise BadUsage(
             f"--{refused[0]} cannot be used in a rehearsal",
@@ -191,22 +193,22 @@ def _upgrade(to: str, flags: Sequence[str]) -> list[Task]:
     return [task]
 
 
-def _playbook(what: str, to: str, flags: Sequence[str] | None, variables: Sequence[str]) -> Sequence[Task]:
+def _playbook_tasks(what: str, to: str, flags: Sequence[str] | None, variables: Sequence[str]) -> Sequence[Task]:
     if to or flags:
         raise BadUsage(
             "--to and flags after `--` only apply to `rehearse upgrade`",
             remedy="set playbook variables with -e NAME=VALUE",
         )
-    playbook, words = read_playbook(playbook_path(what), given_variables(variables))
+    playbook, args = read_playbook(playbook_path(what), given_variables(variables))
     return [
-        spelled_out(root_command(), task, words[number]) if task.command else task
+        with_canonical_flags(root_command(), task, args[number]) if task.command else task
         for number, task in enumerate(playbook.tasks, start=1)
     ]
 
 
-def spelled_out(root: Any, task: Task, words: Sequence[str]) -> Task:
+def with_canonical_flags(root: Any, task: Task, args: Sequence[str]) -> Task:
     """Return a step with each flag under its primary name, and positional arguments under an empty key."""
-    parsed = command_line.parse(root, words)
+    parsed = command_line.parse(root, args)
     flags: dict[str, tuple[Text, ...]] = {}
     for argument in parsed.arguments if parsed else ():
         value = str(argument.value).lower() if isinstance(argument.value, bool) else argument.value

@@ -66,28 +66,30 @@ class Settings:
     keep: bool  # do not delete the copy afterwards
 
 
-def check_upgrades(known: Production, tasks: Iterable[Task]) -> None:
+def check_upgrades(original: Production, tasks: Iterable[Task]) -> None:
     """Raise Refused if a step would upgrade a cluster that kubeadm does not manage, before a copy is created."""
     if any(task.command.startswith("upgrade ") for task in tasks):
-        check_kubeadm_upgrades([replace(Node.at(node.name, ""), labels=node.labels) for node in known.nodes])
+        check_kubeadm_upgrades([replace(Node.at(node.name, ""), labels=node.labels) for node in original.nodes])
 
 
 class Rehearsal:
-    """The rehearsal on a copy of the cluster `known`."""
+    """The rehearsal on a copy of the cluster `original`."""
 
-    def __init__(self, known: Production, settings: Settings, clock: Clock, say: Callable[[str], None]) -> None:
-        if not any(node.control_plane for node in known.nodes):
-            raise Refused(f"{known.name} has no control plane nodes", remedy="only kubeadm clusters can be rehearsed")
-        if others := [node.version for node in known.nodes if not _VERSION.fullmatch(node.version)]:
+    def __init__(self, original: Production, settings: Settings, clock: Clock, say: Callable[[str], None]) -> None:
+        if not any(node.control_plane for node in original.nodes):
             raise Refused(
-                f"{known.name} runs Kubernetes {others[0]}, which is not an upstream release",
+                f"{original.name} has no control plane nodes", remedy="only kubeadm clusters can be rehearsed"
+            )
+        if vendor_versions := [node.version for node in original.nodes if not _VERSION.fullmatch(node.version)]:
+            raise Refused(
+                f"{original.name} runs Kubernetes {vendor_versions[0]}, which is not an upstream release",
                 remedy="only kubeadm clusters can be rehearsed",
             )
         self.directory = user_directory("XDG_STATE_HOME", ".local", "state") / NAME
         self.backups = self.directory / "backups"
-        self.plan: CopyPlan = copy_plan.plan(known, NAME, settings.max_nodes)
+        self.plan: CopyPlan = copy_plan.plan(original, NAME, settings.max_nodes)
         self.left_out: list[str] = []  # how the copy differs from the plan
-        self._known = known
+        self._original = original
         self._settings = settings
         self._clock = clock
         self._say = say
@@ -130,12 +132,12 @@ class Rehearsal:
         roles = ["control-plane" if node.control_plane else "worker" for node in self.plan.nodes.values()]
         image = self._settings.image or self._cluster.image(version)
         self._say(f"Creating {count(len(roles), 'node')} from {image}")
-        for why in self._cluster.shortcomings(len(roles)):
+        for why in self._cluster.host_problems(len(roles)):
             self._say(f"warning: {why}")
         self._cluster.create(roles, image)
         connected = session.connect(str(self._cluster.kubeconfig), None)
         copy = ClusterCopy(
-            self._cluster, ApiObjects(connected, self._clock, NullSink()), self._known, self.plan, self._clock
+            self._cluster, ApiObjects(connected, self._clock, NullSink()), self._original, self.plan, self._clock
         )
         if self._settings.repository:
             self._say(f"Installing the Kubernetes {version} packages")
@@ -150,22 +152,26 @@ class Rehearsal:
 
     def _match_versions(self, copy: ClusterCopy) -> None:
         """Give the control plane production's patch version, because kind publishes node images for only a few."""
-        others = copy.other_versions()
-        if not others:
+        mismatched = copy.mismatched_versions()
+        if not mismatched:
             return
-        version, of_image = self.plan.version, next(iter(others.values()))
+        version = self.plan.version
+        image_version = next(iter(mismatched.values()))
         if self._settings.repository:
-            self._say(f"Upgrading the copy's control plane from {of_image} to {version}")
-            copy.match_versions(others)
+            self._say(f"Upgrading the copy's control plane from {image_version} to {version}")
+            copy.match_versions(mismatched)
         else:
-            self.left_out.append(f"version {version}: with --files, the copy starts at the node image's {of_image}")
+            self.left_out.append(
+                f"version {version}: with --files, the copy starts at the node image's {image_version}"
+            )
 
     def run(self, api: Session, steps: Sequence[dict[str, Any]], title: str) -> RunDetails:
         """Run the steps on the copy with `play`, and return the result."""
         began = self._clock.wall()
         with AvailabilityRecorder(api, EventLog(self.directory, NullSink(), self._clock)):
             code, error = self._play(steps, title)
-        ended, events = self._clock.wall(), event_log.read(self.directory)
+        ended = self._clock.wall()
+        events = event_log.read(self.directory)
         return RunDetails(
             id="",
             title=title,
@@ -194,22 +200,22 @@ class Rehearsal:
         playbook.write_text(json.dumps({"name": title, "steps": steps}, indent=1), encoding="utf-8")  # JSON is YAML
         argv = own_command("play", str(playbook), "--yes", f"--kubeconfig={self._cluster.kubeconfig}")
         errors: list[str] = []
-        program: ChildProcess[str]
+        process: ChildProcess[str]
         with ChildProcess(
             argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=self._environment(), encoding="utf-8"
-        ) as program:
+        ) as process:
             try:
-                for line in program.stdout or ():
+                for line in process.stdout or ():
                     if not self._settings.keep and _NEEDS_COPY.match(line):
                         continue
                     if errors or line.startswith("error:"):
                         errors.append(line)
                     with contextlib.suppress(OSError, ValueError):  # stderr is closed
                         sys.stderr.write(line)
-                code = program.wait()
+                code = process.wait()
             except BaseException:
                 for number in (signal.SIGINT, signal.SIGTERM):  # two requests: do not finish the running steps
-                    program.send_signal(number)
+                    process.send_signal(number)
                 raise
         return code, "".join(errors).strip()
 
@@ -231,5 +237,5 @@ class Rehearsal:
         # The copy has neither real storage nor load balancers.
         checks = [{"name": check.name, "enabled": False} for check in roll.defaults().checks]
         settings.write_bytes(msgspec.json.encode({roll.CHECKS: checks, "load-balancer-delay": "0"}))
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_COPY)}
-        return {**kept, "ORCHESTRATOR_CONFIG": str(settings), "XDG_STATE_HOME": str(self.directory)}
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_COPY)}
+        return {**inherited, "ORCHESTRATOR_CONFIG": str(settings), "XDG_STATE_HOME": str(self.directory)}

@@ -38,12 +38,14 @@ def read_production(api: ApiObjects, name: str) -> Production:
 
 
 class ClusterCopy:
-    """Fills a new kind cluster with a copy of `known`."""
+    """Fills a new kind cluster with a copy of `original`."""
 
-    def __init__(self, cluster: KindCluster, api: ApiObjects, known: Production, plan: CopyPlan, clock: Clock) -> None:
+    def __init__(
+        self, cluster: KindCluster, api: ApiObjects, original: Production, plan: CopyPlan, clock: Clock
+    ) -> None:
         self._cluster = cluster
         self._api = api
-        self._known = known
+        self._original = original
         self._plan = plan
         self._clock = clock
 
@@ -59,17 +61,17 @@ class ClusterCopy:
 
         run_all(self._plan.nodes, install)
 
-    def other_versions(self) -> dict[str, str]:
+    def mismatched_versions(self) -> dict[str, str]:
         """Return the control plane nodes whose API server does not have production's version, with the version."""
-        found = {}
+        versions = {}
         for name, node in self._plan.nodes.items():
             if node.control_plane:
                 version = production.manifest_version(
                     self._cluster.read(name, f"{KUBELET_DIRECTORY}/kube-apiserver.yaml")
                 )
                 if version and version != node.version:
-                    found[name] = version
-        return found
+                    versions[name] = version
+        return versions
 
     def match_versions(self, nodes: Iterable[str]) -> None:
         """Upgrade these control plane nodes from the version of the node image to that of their packages."""
@@ -84,7 +86,7 @@ class ClusterCopy:
         """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
         # The kubeconfig of a new kind cluster has admin rights.
         config = self._api.found(KUBEADM_CONFIG) or {}
-        changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._known.arguments)
+        changed = production.with_arguments(config["data"]["ClusterConfiguration"], self._original.arguments)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
         for name, node in self._plan.nodes.items():
             for component, flags in node.flags.items():
@@ -112,29 +114,30 @@ class ClusterCopy:
             self._api.merge(f"/api/v1/nodes/{name}", {"metadata": {"labels": node.labels}, "spec": spec})
         image = self._placeholder_image()
         objects = [
-            *self._known.budgets,
+            *self._original.budgets,
             *(self._plan.renamed(_with_image(each, image)) for each in self._plan.applications),
         ]
         for namespace in dict.fromkeys(each["metadata"]["namespace"] for each in objects):
             self._api.created("/api/v1/namespaces", {"metadata": {"name": namespace}})
         for each in objects:
-            group, plural = each["apiVersion"], f"{each['kind'].lower()}s"
-            self._api.created(f"/apis/{group}/namespaces/{each['metadata']['namespace']}/{plural}", each)
+            namespace = each["metadata"]["namespace"]
+            plural = f"{each['kind'].lower()}s"
+            self._api.created(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", each)
 
     def wait(self) -> list[str]:
         """Wait until all workloads are ready. Return those that do not become ready on the copy."""
         try:
-            self._wait("the workloads", lambda: not self._waiting())
+            self._wait("the workloads", lambda: not self._unready_workloads())
         except GoalNotReached:
-            return self._waiting()
+            return self._unready_workloads()
         return []
 
-    def _waiting(self) -> list[str]:
+    def _unready_workloads(self) -> list[str]:
         return [
             f"{item['metadata']['namespace']}/{item['metadata']['name']}"
             for path in APPLICATIONS.values()
             for item in self._api.listed(path)
-            if not _ready(item)
+            if not _is_ready(item)
         ]
 
     def _placeholder_image(self) -> str:
@@ -144,9 +147,9 @@ class ClusterCopy:
         return next((name for name in images if "/pause" in name and "@" not in name), "registry.k8s.io/pause:3.10")
 
     def _wait(self, what: str, ready: Callable[[], bool]) -> None:
-        end = self._clock.now() + READY_S
+        deadline = self._clock.now() + READY_S
         while not ready():
-            if self._clock.now() > end:
+            if self._clock.now() > deadline:
                 raise GoalNotReached(
                     f"timed out after {elapsed(READY_S)} waiting for {what} on the copy",
                     remedy="keep the copy, so that you can inspect it",
@@ -162,7 +165,7 @@ def _with_image(application: Mapping[str, Any], image: str) -> dict[str, Any]:
     return {**application, "spec": {**spec, "template": {**spec["template"], "spec": pod}}}
 
 
-def _ready(item: Mapping[str, Any]) -> bool:
+def _is_ready(item: Mapping[str, Any]) -> bool:
     status = item.get("status", {})
     if status.get("observedGeneration", 0) < item["metadata"]["generation"]:
         return False

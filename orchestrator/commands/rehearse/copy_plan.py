@@ -9,7 +9,7 @@ from typing import Any
 from orchestrator.commands.rehearse.production import Production, ProductionNode
 
 #: A kubelet runs 110 pods by default; the rest is for system pods, and for pods that a drain moves.
-PODS_OF_A_NODE = 60
+MAX_PODS_PER_NODE = 60
 _MAX_CONTROL_PLANES = 3
 
 
@@ -43,23 +43,42 @@ def version_key(version: str) -> list[int]:
     return [int(part) for part in version.split(".")]
 
 
-def plan(production: Production, name: str, most: int) -> CopyPlan:
-    """Plan a copy with at most `most` nodes, but at least one of each role. kind names the nodes after `name`."""
-    control_planes = [node for node in production.nodes if node.control_plane]
-    workers = [node for node in production.nodes if not node.control_plane]
-    control_plane_nodes = _some_of_each(control_planes, max(1, min(_MAX_CONTROL_PLANES, most - bool(workers))))
-    others = _some_of_each(workers, max(1, most - len(control_plane_nodes)))
-    by_role = {"control-plane": control_plane_nodes, "worker": others}
-    nodes = {f"{name}-{role}{number}": node for role, chosen in by_role.items()
-             for number, node in zip(("", *range(2, len(chosen) + 1)), chosen, strict=False)}  # fmt: skip
-    names: dict[str, str] = {}
-    for node in production.nodes:
-        same = [copy for copy, of in nodes.items() if _node_type(of) == _node_type(node)]
-        alike = same or [copy for copy, of in nodes.items() if of.control_plane == node.control_plane]
-        exact = [copy for copy in alike if nodes[copy] is node]
-        names[node.name] = (exact or [alike[len(names) % len(alike)]])[0]
-    applications = _fitting(production, PODS_OF_A_NODE * len(others or control_plane_nodes))
-    return CopyPlan(nodes, names, applications, len(production.applications) - len(applications))
+def plan(production: Production, name: str, max_nodes: int) -> CopyPlan:
+    """Plan a copy with at most `max_nodes` nodes, but at least one of each role. kind names the nodes after `name`."""
+    all_control_planes = [node for node in production.nodes if node.control_plane]
+    all_workers = [node for node in production.nodes if not node.control_plane]
+    reserved_for_workers = 1 if all_workers else 0
+    max_control_planes = min(_MAX_CONTROL_PLANES, max_nodes - reserved_for_workers)
+    control_planes = _sample_by_type(all_control_planes, max(1, max_control_planes))
+    workers = _sample_by_type(all_workers, max(1, max_nodes - len(control_planes)))
+    nodes = _name_copies(f"{name}-control-plane", control_planes) | _name_copies(f"{name}-worker", workers)
+    applications = _workloads_that_fit(production, MAX_PODS_PER_NODE * len(workers or control_planes))
+    return CopyPlan(
+        nodes=nodes,
+        names={node.name: _copy_for(node, index, nodes) for index, node in enumerate(production.nodes)},
+        applications=applications,
+        left_out=len(production.applications) - len(applications),
+    )
+
+
+def _name_copies(prefix: str, nodes: Sequence[ProductionNode]) -> dict[str, ProductionNode]:
+    """Name the nodes as kind does: `PREFIX`, `PREFIX2`, `PREFIX3` and so on."""
+    copies = {}
+    for number, node in enumerate(nodes, start=1):
+        suffix = "" if number == 1 else str(number)
+        copies[prefix + suffix] = node
+    return copies
+
+
+def _copy_for(node: ProductionNode, index: int, copies: Mapping[str, ProductionNode]) -> str:
+    """Return the name of a node's copy. Nodes without one are spread over similar copies by their `index`."""
+    for name, original in copies.items():
+        if original is node:
+            return name
+    same_type = [name for name, original in copies.items() if _node_type(original) == _node_type(node)]
+    same_role = [name for name, original in copies.items() if original.control_plane == node.control_plane]
+    candidates = same_type or same_role
+    return candidates[index % len(candidates)]
 
 
 def _node_type(node: ProductionNode) -> object:
@@ -67,27 +86,29 @@ def _node_type(node: ProductionNode) -> object:
     return node.control_plane, sorted(node.labels.items()), [sorted(taint.items()) for taint in node.taints]
 
 
-def _some_of_each(nodes: Sequence[ProductionNode], most: int) -> list[ProductionNode]:
-    """Choose nodes: one of each type, then a second of each type, and so on. Cordoned nodes come last."""
-    seen: list[object] = []
-    order = []
-    for place, node in sorted(enumerate(nodes), key=lambda each: each[1].cordoned):
-        node_type = _node_type(node)
-        order.append((seen.count(node_type), place))
-        seen.append(node_type)
-    return [nodes[place] for _, place in sorted(sorted(order)[:most], key=lambda each: each[1])]
+def _sample_by_type(nodes: Sequence[ProductionNode], max_nodes: int) -> list[ProductionNode]:
+    """Choose nodes: one of each type, then a second of each type, and so on. Within a type, cordoned ones come last."""
+    seen_types: list[object] = []
+    rank_in_type = [0] * len(nodes)
+    indexes = range(len(nodes))
+    for index in sorted(indexes, key=lambda index: nodes[index].cordoned):
+        node_type = _node_type(nodes[index])
+        rank_in_type[index] = seen_types.count(node_type)
+        seen_types.append(node_type)
+    chosen = sorted(indexes, key=lambda index: rank_in_type[index])[:max_nodes]
+    return [nodes[index] for index in sorted(chosen)]
 
 
-def _fitting(production: Production, room: int) -> list[Mapping[str, Any]]:
+def _workloads_that_fit(production: Production, free_pods: int) -> list[Mapping[str, Any]]:
     """Choose the workloads that fit, starting with namespaces that have PDBs. DaemonSets always fit."""
-    guarded = {budget["metadata"]["namespace"] for budget in production.budgets}
+    pdb_namespaces = {budget["metadata"]["namespace"] for budget in production.budgets}
     chosen: list[Mapping[str, Any]] = []
-    by_need = sorted(
-        production.applications, key=lambda app: (app["metadata"]["namespace"] not in guarded, _replicas(app))
+    by_priority = sorted(
+        production.applications, key=lambda app: (app["metadata"]["namespace"] not in pdb_namespaces, _replicas(app))
     )
-    for application in by_need:
-        room -= _replicas(application)
-        if room >= 0 or not _replicas(application):
+    for application in by_priority:
+        free_pods -= _replicas(application)
+        if free_pods >= 0 or not _replicas(application):
             chosen.append(application)
     return chosen
 

@@ -22,10 +22,10 @@ _MATCH_VERSION = script(__file__, "match_version.sh")
 #: What registries respond for a tag that does not exist. Source: distribution's `manifest unknown`; docker's own texts.
 _NO_IMAGE = re.compile(r"manifest (for .* )?(unknown|not found)|: not found|No such (image|manifest)", re.IGNORECASE)
 _LAST_LINES = 12
-_WATCHES = Path("/proc/sys/fs/inotify/max_user_instances")
-_ENOUGH_WATCHES = 512
+_INOTIFY_LIMIT = Path("/proc/sys/fs/inotify/max_user_instances")
+_MIN_INOTIFY_INSTANCES = 512
 _CGROUPS = Path("/sys/fs/cgroup")
-_EVERYWHERE = "0.0.0.0"  # noqa: S104  only the nodes of a copy, which has no secrets
+_ALL_INTERFACES = "0.0.0.0"  # noqa: S104  only the nodes of a copy, which has no secrets
 
 
 class KindCluster:
@@ -42,11 +42,11 @@ class KindCluster:
 
     def check(self) -> None:
         """Raise BadUsage unless kind and a container engine are installed."""
-        for program in ("kind", self._engine):
-            if shutil.which(program) is None:
+        for binary in ("kind", self._engine):
+            if shutil.which(binary) is None:
                 raise BadUsage(
-                    f"a rehearsal needs {program}, which is not installed",
-                    remedy=f"install {program}: https://kind.sigs.k8s.io/docs/user/quick-start",
+                    f"a rehearsal needs {binary}, which is not installed",
+                    remedy=f"install {binary}: https://kind.sigs.k8s.io/docs/user/quick-start",
                 )
 
     def image(self, version: str) -> str:
@@ -55,8 +55,9 @@ class KindCluster:
         for older in range(int(patch), -1, -1):
             # Fully qualified, because podman has no default registry.
             image = f"docker.io/kindest/node:v{minor}.{older}"
-            known = _run([self._engine, "image", "inspect", image])
-            pulled = known if known.returncode == 0 else _run([self._engine, "pull", "--quiet", image])
+            if _run([self._engine, "image", "inspect", image]).returncode == 0:
+                return image
+            pulled = _run([self._engine, "pull", "--quiet", image])
             if pulled.returncode == 0:
                 return image
             if not _NO_IMAGE.search(pulled.stderr):
@@ -73,34 +74,38 @@ class KindCluster:
         settings = {
             "kind": "Cluster",
             "apiVersion": "kind.x-k8s.io/v1alpha4",
-            "networking": {"apiServerAddress": _EVERYWHERE} if self._engine_host else {},
+            "networking": {"apiServerAddress": _ALL_INTERFACES} if self._engine_host else {},
             "nodes": [{"role": role} for role in roles],
         }
         self._settings.write_text(json.dumps(settings), encoding="utf-8")
         argv = ["kind", "create", "cluster", f"--name={self.name}", f"--config={self._settings}", f"--image={image}"]
         created = _run([*argv, f"--kubeconfig={self.kubeconfig}", "--wait=3m"])
         if created.returncode:
-            newer = "see the error above. Recent node images need a recent kind; to check yours: kind version"
-            raise _failed(created, "kind could not create the copy", "\n".join(self.shortcomings(len(roles))) or newer)
+            upgrade_hint = "see the error above. Recent node images need a recent kind; to check yours: kind version"
+            raise _failed(
+                created, "kind could not create the copy", "\n".join(self.host_problems(len(roles))) or upgrade_hint
+            )
         if self._engine_host:
             text = self.kubeconfig.read_text(encoding="utf-8")
             server = f"tls-server-name: localhost\n    server: https://{self._engine_host}:"
-            self.kubeconfig.write_text(text.replace(f"server: https://{_EVERYWHERE}:", server), encoding="utf-8")
+            self.kubeconfig.write_text(text.replace(f"server: https://{_ALL_INTERFACES}:", server), encoding="utf-8")
 
-    def shortcomings(self, nodes: int, watches: Path = _WATCHES, cgroups: Path = _CGROUPS) -> list[str]:
+    def host_problems(self, nodes: int, watches: Path = _INOTIFY_LIMIT, cgroups: Path = _CGROUPS) -> list[str]:
         """Return the reasons why this number of nodes may not start on this machine, each with its fix."""
         # Source: kind, "Known Issues": each node needs inotify instances, and the default of 128 is too few for
         # several. Kubernetes 1.35, release notes: kubelets do not start on cgroup v1.
-        found: list[str] = []
+        problems: list[str] = []
         if self._engine_host:  # the nodes are on another machine
-            return found
+            return problems
         with contextlib.suppress(OSError, ValueError):  # not Linux: the nodes are in a virtual machine
-            if nodes > 1 and int(watches.read_text()) < _ENOUGH_WATCHES:
-                more = f"sudo sysctl fs.inotify.max_user_instances={_ENOUGH_WATCHES}"
-                found.append(f"this machine allows too few inotify instances for several nodes: {more}")
+            if nodes > 1 and int(watches.read_text()) < _MIN_INOTIFY_INSTANCES:
+                fix = f"sudo sysctl fs.inotify.max_user_instances={_MIN_INOTIFY_INSTANCES}"
+                problems.append(f"this machine allows too few inotify instances for several nodes: {fix}")
         if cgroups.exists() and not (cgroups / "cgroup.controllers").exists():
-            found.append("this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2")
-        return found
+            problems.append(
+                "this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2"
+            )
+        return problems
 
     def delete(self) -> None:
         """Delete the cluster, if there is one."""
@@ -128,11 +133,11 @@ class KindCluster:
             node, 'cat > "$1" && chmod 600 "$1" && mv -- "$1" "$2"', new, path, what=f"write {path}", stdin=text
         )
 
-    def _execute(self, node: str, code: str, *words: str, what: str, stdin: str = "") -> str:
-        done = _run([self._engine, "exec", "-i", node, *command_line(code, words)], stdin)
-        if done.returncode:
-            raise _failed(done, f"{node}: cannot {what}")
-        return done.stdout
+    def _execute(self, node: str, code: str, *args: str, what: str, stdin: str = "") -> str:
+        result = _run([self._engine, "exec", "-i", node, *command_line(code, args)], stdin)
+        if result.returncode:
+            raise _failed(result, f"{node}: cannot {what}")
+        return result.stdout
 
 
 def _run(argv: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[str]:
@@ -142,8 +147,8 @@ def _run(argv: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[st
     )
 
 
-def _failed(done: subprocess.CompletedProcess[str], what: str, remedy: str = "") -> CommandFailed:
-    err = CommandFailed(what, remedy=remedy or "see the error above", rc=done.returncode)
-    for line in (done.stderr or done.stdout).strip().splitlines()[-_LAST_LINES:]:
+def _failed(result: subprocess.CompletedProcess[str], what: str, remedy: str = "") -> CommandFailed:
+    err = CommandFailed(what, remedy=remedy or "see the error above", rc=result.returncode)
+    for line in (result.stderr or result.stdout).strip().splitlines()[-_LAST_LINES:]:
         err.add_note(line)
     return err

@@ -35,12 +35,16 @@ class RehearsalResult(Document):
     availability: list[RunShortage]  # Workloads and PDBs that had fewer ready pods than desired.
 
 
-def result(known: Production, plan: CopyPlan, what: str, run: RunDetails, left_out: Sequence[str]) -> RehearsalResult:
+def result(
+    original: Production, plan: CopyPlan, what: str, run: RunDetails, left_out: Sequence[str]
+) -> RehearsalResult:
     """Build the result. A rehearsal passes if the run succeeds without violating a PDB."""
     control_planes = sum(node.control_plane for node in plan.nodes.values())
-    room = f"{count(plan.left_out, 'workload')} that did not fit; increase --max-nodes"
-    wrong = [f"the run exited with code {run.exit_code}"] if run.exit_code else []
-    wrong += [
+    not_rehearsed = list(left_out)
+    if plan.left_out:
+        not_rehearsed.append(f"{count(plan.left_out, 'workload')} that did not fit; increase --max-nodes")
+    problems = [f"the run exited with code {run.exit_code}"] if run.exit_code else []
+    problems += [
         f"PDB {each.name} had only {each.lowest} of {each.wanted} required pods for {elapsed(each.below_s)}"
         for each in run.availability or ()
         if each.kind == _BUDGET and not each.before
@@ -48,14 +52,14 @@ def result(known: Production, plan: CopyPlan, what: str, run: RunDetails, left_o
     return build(
         RehearsalResult,
         run,
-        cluster=known.name,
+        cluster=original.name,
         what=what,
-        ok=not wrong,
-        wrong=wrong,
+        ok=not problems,
+        wrong=problems,
         control_planes=control_planes,
         workers=len(plan.nodes) - control_planes,
         applications=len(plan.applications),
-        left_out=[*left_out, *([room] if plan.left_out else [])],
+        left_out=not_rehearsed,
     )
 
 

@@ -28,14 +28,18 @@ KUBEADM_CONFIG = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config"
 
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 #: Labels that each kubelet sets itself.
-_OWN_LABELS = re.compile(r"(beta\.)?kubernetes\.io/(hostname|os|arch)")
+_KUBELET_LABELS = re.compile(r"(beta\.)?kubernetes\.io/(hostname|os|arch)")
 #: Taints that Kubernetes sets while something is wrong, or a cloud has not started the node yet.
 _TRANSIENT_TAINTS = ("node.kubernetes.io/", "node.cloudprovider.kubernetes.io/")
 #: The fields that affect scheduling and termination.
-_SCHEDULING = (
-    "affinity", "nodeSelector", "terminationGracePeriodSeconds", "tolerations", "topologySpreadConstraints",
-)  # fmt: skip
-_APPLICATION = ("minReadySeconds", "podManagementPolicy", "replicas", "selector", "serviceName")
+_SCHEDULING_FIELDS = (
+    "affinity",
+    "nodeSelector",
+    "terminationGracePeriodSeconds",
+    "tolerations",
+    "topologySpreadConstraints",
+)
+_WORKLOAD_FIELDS = ("minReadySeconds", "podManagementPolicy", "replicas", "selector", "serviceName")
 #: The component of a static pod -> its entry in kubeadm's ClusterConfiguration.
 COMPONENTS = {
     "kube-apiserver": "apiServer",
@@ -50,6 +54,7 @@ _NOT_PORTABLE = re.compile(
 #: Admission plugins and authorizers that need a file. Source: kubernetes 1.37,
 #: `plugin/pkg/admission/eventratelimit`, `imagepolicy/admission.go`, `pkg/kubeapiserver/options/authorization.go`.
 _NEED_FILES = ("EventRateLimit", "ImagePolicyWebhook", "Webhook")
+#: Part of a path, a URL, an IPv4 address or an IPv6 address.
 _ADDRESS = re.compile(r"/|\d+\.\d+\.\d+\.\d+|:.*:")
 
 
@@ -116,15 +121,16 @@ def load(content: bytes) -> Production:
 
 
 def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> ProductionNode:
-    """Reduce a node. `pods` contains the static pods of all control plane nodes."""
-    name, spec = item["metadata"]["name"], item.get("spec", {})
+    """Extract what a copy needs from a Node object. `pods` contains the static pods of all control plane nodes."""
+    name = item["metadata"]["name"]
+    spec = item.get("spec", {})
     labels = item["metadata"].get("labels", {})
     return ProductionNode(
         name=name,
         version=item["status"]["nodeInfo"]["kubeletVersion"].removeprefix("v"),
-        labels={label: value for label, value in labels.items() if not _OWN_LABELS.fullmatch(label)},
+        labels={label: value for label, value in labels.items() if not _KUBELET_LABELS.fullmatch(label)},
         taints=[
-            {key: taint[key] for key in ("key", "value", "effect") if key in taint}
+            _pick(taint, ("key", "value", "effect"))
             for taint in spec.get("taints", [])
             if not taint["key"].startswith(_TRANSIENT_TAINTS)
         ],
@@ -139,43 +145,49 @@ def node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> Producti
 
 def flags(command: Iterable[str]) -> dict[str, str]:
     """Return the flags of a command line that mean the same on another cluster."""
-    pairs = (word.removeprefix("--").partition("=") for word in command if word.startswith("--"))
+    pairs = (arg.removeprefix("--").partition("=") for arg in command if arg.startswith("--"))
     return _portable((name, value) for name, _, value in pairs)
 
 
 def _portable(flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the flags that do not depend on a file, an address or a server."""
-    kept = {}
+    portable = {}
     for name, value in flags:
-        words = value.split(",")
-        left = [word for word in words if word not in _NEED_FILES]
-        if left and not _NOT_PORTABLE.match(name) and not _ADDRESS.search(value):
-            kept[name] = ",".join(left)
-    return kept
+        items = [item for item in value.split(",") if item not in _NEED_FILES]
+        if items and not _NOT_PORTABLE.match(name) and not _ADDRESS.search(value):
+            portable[name] = ",".join(items)
+    return portable
 
 
 def arguments(configuration: str) -> dict[str, dict[str, str]]:
     """Read the flags in kubeadm's ClusterConfiguration. Until v1beta3 they are a mapping, then a list of pairs."""
-    known = yaml.safe_load(configuration) or {}
+    config = yaml.safe_load(configuration) or {}
     return {
-        component: _portable(_pairs((known.get(entry) or {}).get("extraArgs")))
+        component: _portable(_pairs((config.get(entry) or {}).get("extraArgs")))
         for component, entry in COMPONENTS.items()
     }
 
 
 def with_arguments(configuration: str, wanted: Mapping[str, Mapping[str, str]]) -> str:
     """Add flags to kubeadm's ClusterConfiguration."""
-    known = yaml.safe_load(configuration)
+    config = yaml.safe_load(configuration)
     for component, added in wanted.items():
-        entry = known.setdefault(COMPONENTS[component], {})
-        both = {**dict(_pairs(entry.get("extraArgs"))), **added}
-        is_list = not known["apiVersion"].endswith("/v1beta3")
-        entry["extraArgs"] = [{"name": name, "value": value} for name, value in both.items()] if is_list else both
-    return yaml.safe_dump(known, sort_keys=False)
+        entry = config.setdefault(COMPONENTS[component], {})
+        merged = {**dict(_pairs(entry.get("extraArgs"))), **added}
+        is_list = not config["apiVersion"].endswith("/v1beta3")
+        entry["extraArgs"] = [{"name": name, "value": value} for name, value in merged.items()] if is_list else merged
+    return yaml.safe_dump(config, sort_keys=False)
 
 
-def _pairs(given: Any) -> Iterable[tuple[str, str]]:
-    return [(each["name"], each["value"]) for each in given] if isinstance(given, list) else list((given or {}).items())
+def _pairs(extra_args: Any) -> Iterable[tuple[str, str]]:
+    """Return the names and values of kubeadm's `extraArgs`, in either of its formats."""
+    if isinstance(extra_args, list):
+        return [(arg["name"], arg["value"]) for arg in extra_args]
+    return list((extra_args or {}).items())
+
+
+def _pick(fields: Mapping[str, Any], keys: Iterable[str]) -> dict[str, Any]:
+    return {key: fields[key] for key in keys if key in fields}
 
 
 def with_flags(manifest: str, wanted: Mapping[str, str]) -> str:
@@ -183,11 +195,11 @@ def with_flags(manifest: str, wanted: Mapping[str, str]) -> str:
     pod = yaml.safe_load(manifest)
     command: list[str] = pod["spec"]["containers"][0]["command"]
     added = {f"--{name}": f"--{name}={value}" for name, value in wanted.items()}
-    kept = [word for word in command if word.partition("=")[0] not in added or word in added.values()]
-    missing = [word for word in added.values() if word not in kept]
-    if not missing and kept == command:
+    unchanged = [arg for arg in command if arg.partition("=")[0] not in added or arg in added.values()]
+    missing = [arg for arg in added.values() if arg not in unchanged]
+    if not missing and unchanged == command:
         return manifest
-    pod["spec"]["containers"][0]["command"] = kept + missing
+    pod["spec"]["containers"][0]["command"] = unchanged + missing
     return yaml.safe_dump(pod, sort_keys=False)
 
 
@@ -201,20 +213,21 @@ def application(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
     """Reduce a workload to its replicas and the fields that affect scheduling and termination."""
     spec = item["spec"]
     template = spec["template"]
-    pod = {key: template["spec"][key] for key in _SCHEDULING if key in template["spec"]}
+    pod = _pick(template["spec"], _SCHEDULING_FIELDS)
     # emptyDir: a drain refuses to delete local data unless that is allowed.
-    local = [
-        {"name": each["name"], "emptyDir": {}} for each in template["spec"].get("volumes", []) if "emptyDir" in each
-    ]
+    volumes = template["spec"].get("volumes", [])
+    empty_dirs = [{"name": volume["name"], "emptyDir": {}} for volume in volumes if "emptyDir" in volume]
+    if empty_dirs:
+        pod["volumes"] = empty_dirs
     return {
         "apiVersion": "apps/v1",
         "kind": kind,
         "metadata": _name(item),
         "spec": {
-            **{key: spec[key] for key in _APPLICATION if key in spec},
+            **_pick(spec, _WORKLOAD_FIELDS),
             "template": {
                 "metadata": {"labels": template["metadata"].get("labels", {})},
-                "spec": {**pod, **({"volumes": local} if local else {})},
+                "spec": pod,
             },
         },
     }

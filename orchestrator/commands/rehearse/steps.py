@@ -37,7 +37,7 @@ _NOT_ON_COPY = {
 _WORD = re.compile(r"[\w.-]+")
 
 
-def rehearsed(
+def steps_for_copy(
     tasks: Iterable[Task], options: Callable[[str], frozenset[str]], names: Mapping[str, str], backups: str
 ) -> tuple[list[dict[str, Any]], list[str]]:
     """Return the playbook steps for the copy, and a description of everything that was left out.
@@ -49,18 +49,19 @@ def rehearsed(
     def renamed(text: str) -> str:
         return _WORD.sub(lambda word: names.get(word[0], word[0]), text)
 
-    steps, left_out = [], []
+    steps = []
+    left_out = []
     for task in tasks:
         if why := _why_left_out(task, names):
             left_out.append(f"step `{task.name}`: {why}")
             continue
         dropped = _dropped_flags(task, names)
         left_out += [f"`{flag}` of `{task.command}`" for flag in dropped]
-        flags = {
-            flag: list(dict.fromkeys(value.text if flag in BINARIES else renamed(value.text) for value in values))
-            for flag, values in task.flags.items()
-            if flag not in dropped
-        }
+        flags = {}
+        for flag, values in task.flags.items():
+            if flag not in dropped:
+                texts = [value.text if flag in BINARIES else renamed(value.text) for value in values]
+                flags[flag] = list(dict.fromkeys(texts))
         for flag in DESTINATIONS:
             is_given = flag in flags and task.command.startswith(_USE_BACKUPS)
             if is_given or (task.command.startswith("etcd ") and f"--{flag}" in options(task.command)):

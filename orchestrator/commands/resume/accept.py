@@ -22,18 +22,17 @@ def accept_unhealthy(run: str, values: Sequence[str]) -> None:
         remedy = f"write --accept {UNHEALTHY}=NODE, or --accept {UNHEALTHY}=NAMESPACE/NAME"
         raise BadUsage(f"--accept {UNHEALTHY} needs the name of a node or a workload", remedy=remedy)
     run = next((each.id for each in runs.listing() if each.playbook == run and each.open), run)
-    known = journal.read(runs.directory(run))
-    if known.ended:
+    contents = journal.read(runs.directory(run))
+    if contents.ended:
         return
-    baseline = baseline_of(known.history)
+    baseline = baseline_of(contents.history)
     if baseline is None:
         raise BadUsage(f"run {run} has no health baseline, so there is nothing to accept", remedy="leave out --accept")
     for subject in subjects:
-        _require_known(subject, known, baseline)
+        _require_known(subject, contents, baseline)
     with runs.open_journal(run, time.time) as opened:
-        opened.note(
-            ACCEPTED, AcceptedSubjects(subjects=tuple(dict.fromkeys((*accepted_in(opened.history), *subjects))))
-        )
+        all_subjects = dict.fromkeys((*accepted_in(opened.history), *subjects))
+        opened.note(ACCEPTED, AcceptedSubjects(subjects=tuple(all_subjects)))
 
 
 def _require_known(subject: str, run: Contents, baseline: RunBaseline) -> None:

@@ -19,7 +19,7 @@ from orchestrator.engine.plan import display_title
 from orchestrator.features import load, run_kind
 from orchestrator.text import elapsed
 
-_STOPPED_EXITS = {code: MEANINGS[code] for code in (11, 20, 21, 30, 130)}
+_STOPPED_EXITS = {exit_code: MEANINGS[exit_code] for exit_code in (11, 20, 21, 30, 130)}
 Accept = Annotated[
     list[str] | None,
     typer.Option(
@@ -55,16 +55,20 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
     kind = run_kind(engine_runs.kind_of(run))
     app = application(common, quiet=quiet, live=kind.shows_progress)
     outcome = load(kind.resume)(app, run, app.resume) if kind.resume else app.resume(run)
-    more, details, code = {}, "", 0
+    result_fields, details, exit_code = {}, "", 0
     if kind.result:
-        more, details, code = load(kind.result)(app, outcome, shown=shown)
+        result_fields, details, exit_code = load(kind.result)(app, outcome, shown=shown)
     if shown:
         document = {"kind": "RunResult", "run": outcome.run, "command": outcome.plan.kind, "outcome": "finished"}
         name = f"{outcome.run} ({display_title(outcome.plan.title)})"
         line = f"Run {name} had already finished."
         if app.begun:
             line = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
-        fields, checked = verification_result(outcome) if app.begun else ({}, "")
-        show(common.output, {**document, **more, **fields}, "\n".join(filter(None, (line, details, checked))))
-    if code:
-        raise typer.Exit(code)
+        verification_fields, verification_text = verification_result(outcome) if app.begun else ({}, "")
+        show(
+            common.output,
+            {**document, **result_fields, **verification_fields},
+            "\n".join(filter(None, (line, details, verification_text))),
+        )
+    if exit_code:
+        raise typer.Exit(exit_code)

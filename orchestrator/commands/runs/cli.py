@@ -38,25 +38,29 @@ class ReportFormat(StrEnum):
 @command("orchestrator runs", "orchestrator runs show last")
 def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
     """List the runs that were started on this machine, newest first."""
-    if below := context.invoked_subcommand:
+    if subcommand := context.invoked_subcommand:
         if not output.for_people:
             raise BadUsage(
-                f"--output must come after `{below}`", remedy=suggest.orchestrator("runs", below, "RUN", "-o", output)
+                f"--output must come after `{subcommand}`",
+                remedy=suggest.orchestrator("runs", subcommand, "RUN", "-o", output),
             )
         return
-    listed = engine_runs.listing()
-    rows = ((r.id, _state(r), local_time(r.started), display_title(r.title)) for r in listed)
+    summaries = engine_runs.listing()
+    rows = ((run.id, _state(run), local_time(run.started), display_title(run.title)) for run in summaries)
     header = ("RUN", "STATE", "STARTED", "WHAT")
     table = "\n".join(columns(header, rows, optional=("STARTED",), wide=output is Output.WIDE))
     document = {
         "kind": "RunList",
-        "runs": [{"id": r.id, "state": r.state, "started": utc(r.started), "title": r.title} for r in listed],
+        "runs": [
+            {"id": run.id, "state": run.state, "started": utc(run.started), "title": run.title} for run in summaries
+        ],
     }
-    show(output, document, table if listed else _no_runs())
+    show(output, document, table if summaries else _no_runs())
 
 
 def _state(run: engine_runs.RunSummary) -> str:
-    state, pid = words.state(run.state, run.id), process_id(run.id, run.state)
+    state = words.state(run.state, run.id)
+    pid = process_id(run.id, run.state)
     return f"{state} (PID {pid})" if pid else state
 
 
@@ -84,13 +88,13 @@ def show_run(
 
     With -v, the text also lists every wait, and each command that ran on a host with its output, such as kubeadm's.
     """
-    found = report.load(engine_runs.resolve(resolve_last(run)[0]))
+    details = report.load(engine_runs.resolve(resolve_last(run)[0]))
     if output is ReportFormat.JSON:
-        show(Output.JSON, {"kind": "RunReport", "run": found}, "")
+        show(Output.JSON, {"kind": "RunReport", "run": details}, "")
     elif output is ReportFormat.TEXT:
-        show(Output.TABLE, {}, text.render(found, verbose=verbose))
+        show(Output.TABLE, {}, text.render(details, verbose=verbose))
     else:
-        write(render(found, output))
+        write(render(details, output))
 
 
 @command(

@@ -26,18 +26,19 @@ _KILLED = 130
 
 def follow_run(run: str) -> int:
     """Show a run of this machine from its start until it ends. Return its exit code."""
-    directory, log = runs.directory(run), console_log(run)
-    resumed = max((each["at"] for each in journal.records(directory) if each["kind"] == "resumed"), default=0.0)
-    if log.exists() and log.stat().st_mtime >= resumed:
+    directory = runs.directory(run)
+    log = console_log(run)
+    resumed_at = max((each["at"] for each in journal.records(directory) if each["kind"] == "resumed"), default=0.0)
+    if log.exists() and log.stat().st_mtime >= resumed_at:  # an older log belongs to an earlier attempt
         _follow_log(log)
     else:
         _follow_events(directory)
-    ended = report.load(run)
-    if ended.exit_code is None:
+    details = report.load(run)
+    if details.exit_code is None:
         say(f"The process of run {run} was killed. To continue: {suggest.orchestrator('resume', run).plain()}")
         return _KILLED
-    say(f"Run {run} {words.state(ended.state, run)}. Report: {suggest.orchestrator('runs show', run)}")
-    return ended.exit_code
+    say(f"Run {run} {words.state(details.state, run)}. Report: {suggest.orchestrator('runs show', run)}")
+    return details.exit_code
 
 
 def _follow_log(path: Path) -> None:
@@ -61,13 +62,14 @@ def _is_unlocked(log: BinaryIO) -> bool:
 
 def _follow_events(directory: Path) -> None:
     """Show the progress of a run that was not detached, whose output goes elsewhere."""
-    sink, shown = Lines(sys.stdout), 0
+    sink = Lines(sys.stdout)
+    shown_count = 0
     while True:
         has_ended = not journal.locked(directory)
         events = event_log.read(directory)
-        for fields in events[shown:]:
+        for fields in events[shown_count:]:
             sink.emit(Event(fields["event"], fields, fields["level"]))
-        shown = len(events)
+        shown_count = len(events)
         if has_ended:
             return
         time.sleep(1.0)

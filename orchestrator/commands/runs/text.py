@@ -24,31 +24,33 @@ def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     if run.error:
         yield from ("", *f"error: {run.error}".splitlines())
     yield from (f"{label}: {line}" for label, line in words.remedies(run))
-    for ran in words.failed_commands(run):
-        yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_outcome(ran)}")
-        yield from (f"  {line}" for line in ran.output.splitlines()[-LINES:])
+    for command in words.failed_commands(run):
+        yield from ("", f"{command.host}: {words.command(command)}: {words.command_outcome(command)}")
+        yield from (f"  {line}" for line in command.output.splitlines()[-LINES:])
     if run.availability:
-        rows, more = words.shortages(run.availability)
-        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, wide=True), *([more] if more else []))
+        rows, overflow_note = words.shortages(run.availability)
+        yield from ("", *columns(words.SHORTAGE_COLUMNS, rows, wide=True))
+        if overflow_note:
+            yield overflow_note
     for node in run.nodes:
         yield from ("", *_node(run, node, verbose=verbose))
     yield from _commands(run, verbose=verbose)
-    for below in run.runs:
-        yield from ("", *_lines(below, verbose=verbose))
+    for child_run in run.runs:
+        yield from ("", *_lines(child_run, verbose=verbose))
 
 
 def _commands(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     if verbose:
-        for ran in run.commands:
-            yield from ("", f"{ran.host}: {words.command(ran)}: {words.command_outcome(ran)}")
-            yield from (f"  {line}" for line in ran.output.splitlines())
+        for command in run.commands:
+            yield from ("", f"{command.host}: {words.command(command)}: {words.command_outcome(command)}")
+            yield from (f"  {line}" for line in command.output.splitlines())
     elif run.commands:
         yield from ("", f"{count(len(run.commands), 'command')} ran on hosts; -v shows them with their output")
 
 
 def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
-    known = words.versions(node)
-    yield f"{node.name}: {known}" if known else node.name
+    versions = words.versions(node)
+    yield f"{node.name}: {versions}" if versions else node.name
     rows = [
         (*words.step_times(run, step), step.state, words.step_name(step) + (f": {step.result}" if step.result else ""))
         for step in node.steps

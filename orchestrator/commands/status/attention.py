@@ -44,36 +44,38 @@ _LABELS = {
 }
 
 
-def findings(seen: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
+def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
     """Return the names of the objects that need attention, by kind. For etcd, the name is its health."""
-    unhealthy = seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
+    unhealthy = overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
     unsupported = (Skew.NEWER, Skew.TOO_OLD)
     return {
-        FindingKind.NODE_NOT_READY: tuple(n.node.name for n in seen.nodes if not n.node.ready),
-        FindingKind.NODE_CORDONED: tuple(n.node.name for n in seen.nodes if n.cordon),
-        FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in seen.nodes if n.shut_out),
-        FindingKind.KUBELET_NOT_SUPPORTED: tuple(n.node.name for n in seen.nodes if n.skew in unsupported),
-        FindingKind.ETCD_NOT_HEALTHY: (seen.etcd.health.value,) if unhealthy else (),
-        FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(s.budget.key for s in seen.blocking_budgets if not s.on_demand),
-        FindingKind.BUDGETS_OVERLAP: tuple(f"{o.namespace}/{'+'.join(o.budgets)}" for o in seen.overlapping),
-        FindingKind.PODS_MISSING: tuple(
-            f"{m.application.identity.namespace}/{m.application.identity.name}" for m in seen.missing
+        FindingKind.NODE_NOT_READY: tuple(n.node.name for n in overview.nodes if not n.node.ready),
+        FindingKind.NODE_CORDONED: tuple(n.node.name for n in overview.nodes if n.cordon),
+        FindingKind.NODE_TAKES_NO_PODS: tuple(n.node.name for n in overview.nodes if n.shut_out),
+        FindingKind.KUBELET_NOT_SUPPORTED: tuple(n.node.name for n in overview.nodes if n.skew in unsupported),
+        FindingKind.ETCD_NOT_HEALTHY: (overview.etcd.health.value,) if unhealthy else (),
+        FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(
+            s.budget.key for s in overview.blocking_budgets if not s.on_demand
         ),
-        FindingKind.POD_NOT_READY: tuple(p.key for p in seen.unready),
-        FindingKind.POD_LEFT_BEHIND: tuple(p.key for p in seen.left_behind),
-        FindingKind.NODE_LEFT_EXCLUDED: tuple(n.node.name for n in seen.nodes if n.left_excluded),
-        FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in seen.checks if each.failure),
-        FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*seen.etcd.strays, *seen.detached))),
-        FindingKind.ADDONS_OUTDATED: tuple(seen.outdated_addons.versions) if seen.outdated_addons else (),
-        FindingKind.CLUSTER_EMPTY: ("no workloads",) if seen.empty else (),
+        FindingKind.BUDGETS_OVERLAP: tuple(f"{o.namespace}/{'+'.join(o.budgets)}" for o in overview.overlapping),
+        FindingKind.PODS_MISSING: tuple(
+            f"{m.application.identity.namespace}/{m.application.identity.name}" for m in overview.missing
+        ),
+        FindingKind.POD_NOT_READY: tuple(p.key for p in overview.unready),
+        FindingKind.POD_LEFT_BEHIND: tuple(p.key for p in overview.left_behind),
+        FindingKind.NODE_LEFT_EXCLUDED: tuple(n.node.name for n in overview.nodes if n.left_excluded),
+        FindingKind.HEALTH_CHECK_FAILING: tuple(each.check.name for each in overview.checks if each.failure),
+        FindingKind.API_SERVER_DETACHED: tuple(dict.fromkeys((*overview.etcd.strays, *overview.detached))),
+        FindingKind.ADDONS_OUTDATED: tuple(overview.outdated_addons.versions) if overview.outdated_addons else (),
+        FindingKind.CLUSTER_EMPTY: ("no workloads",) if overview.empty else (),
     }
 
 
-def summary(seen: Overview) -> str:
+def summary(overview: Overview) -> str:
     """Return what needs attention in one line, such as `node cordoned (node-2); pod not ready (shop/web-1)`."""
     return "; ".join(
         f"{_LABELS.get(kind, kind.replace('_', ' '))} ({names(objects, NAMES)})"
-        for kind, objects in findings(seen).items()
+        for kind, objects in findings(overview).items()
         if objects
     )
 

@@ -125,7 +125,7 @@ def _exit_on_problems(cluster: StatusReport, document: ClusterStatus, *, check: 
     if check:
         if hint := attention.hint(cluster):
             say(f"hint: {hint}")
-        problems.append(attention.summary(cluster.seen))
+        problems.append(attention.summary(cluster.overview))
     if any(problems):
         say(f"needs attention: {'; '.join(filter(None, problems))}")
         raise typer.Exit(FAILED)

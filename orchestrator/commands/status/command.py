@@ -1,4 +1,4 @@
-"""Read the cluster for `status` and `unmanaged`. Nothing is changed."""
+"""Read the cluster for `status`. Nothing is changed."""
 
 from __future__ import annotations
 
@@ -28,30 +28,38 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
 
     Raise an error if any list cannot be read, because an incomplete status would be misleading.
     """
-    reader, info = app.read_only, app.server_info()
-    nodes, pods, budgets = reader.nodes(), reader.pods(), reader.budgets()
+    reader = app.read_only
+    info = app.server_info()
+    nodes = reader.nodes()
+    pods = reader.pods()
+    budgets = reader.budgets()
     # Read after the pods, or a new controller would seem to be missing.
     workloads = _with_failures(reader, reader.workloads())
-    seen = overview(
-        nodes, pods, budgets, workloads,
-        server_version=info.version(), etcd_answers=info.etcd_answers(), now=app.clock.wall(),
-    )  # fmt: skip
+    cluster = overview(
+        nodes,
+        pods,
+        budgets,
+        workloads,
+        server_version=info.version(),
+        etcd_answers=info.etcd_answers(),
+        now=app.clock.wall(),
+    )
     api_servers = [pod for pod in pods if _is_api_server(pod)]
     settings = info.server_settings() if api_servers else []
     trial = served_trial(settings)
-    seen = replace(seen, detached=control_plane.detached_api_servers(reader, nodes, api_servers, settings))
-    seen = replace(seen, empty=control_plane.looks_empty(seen, api_servers))
+    cluster = replace(cluster, detached=control_plane.detached_api_servers(reader, nodes, api_servers, settings))
+    cluster = replace(cluster, empty=control_plane.looks_empty(cluster, api_servers))
     if api_servers and not trial:  # a trial keeps the old add-ons on purpose
-        seen = replace(seen, outdated_addons=control_plane.old_addons(reader, seen))
+        cluster = replace(cluster, outdated_addons=control_plane.old_addons(reader, cluster))
     return StatusReport(
         server=app.session.server,
         context=app.session.choice.context,
         at=app.clock.wall(),
-        seen=replace(_with_warnings(reader, seen), checks=tuple(first_results(reader, checks))),
+        overview=replace(_with_warnings(reader, cluster), checks=tuple(first_results(reader, checks))),
         server_expires=info.serving_certificate_expiry(),
         credentials=info.credentials(),
         backup=last_backup(app) if with_backup else NewestBackup(),
-        stopped_runs=_stopped_runs({node.cordon.run for node in seen.nodes if node.cordon} - {""}),
+        stopped_runs=_stopped_runs({node.cordon.run for node in cluster.nodes if node.cordon} - {""}),
         trial=trial,
         unfinished=unfinished.without_hosts(app, info, nodes, pods, trial),
         run=_lock_holder(app),
@@ -81,37 +89,36 @@ def _is_api_server(pod: Pod) -> bool:
     return pod.mirror and pod.key.startswith("kube-system/kube-apiserver-")
 
 
-def _stopped_runs(cordoning: Collection[str]) -> dict[str, str]:
+def _stopped_runs(run_ids: Collection[str]) -> dict[str, str]:
     """Map each of these runs that has not finished to the run that resumes it: itself, or its playbook."""
-    if not cordoning:
+    if not run_ids:
         return {}
-    open_runs = (run for run in runs.listing() if run.id in cordoning and run.open and run.state != "running")
+    open_runs = (run for run in runs.listing() if run.id in run_ids and run.open and run.state != "running")
     return {run.id: run.playbook or run.id for run in open_runs}
 
 
 def _with_failures(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:
     """Add events to the first StatefulSets and DaemonSets that lack pods: their status does not say why."""
-    left, found = MAX_CAUSES, []
+    remaining_lookups = MAX_CAUSES
+    result = []
     for workload in workloads:
-        lacks = workload.kind in ("StatefulSet", "DaemonSet") and workload.pods < (workload.wanted or 0)
-        if lacks and left:
-            left -= 1
+        lacks_pods = workload.kind in ("StatefulSet", "DaemonSet") and workload.pods < (workload.wanted or 0)
+        if lacks_pods and remaining_lookups:
+            remaining_lookups -= 1
             failure = newest_warning(reader, workload.namespace, workload.uid)
-            found.append(replace(workload, failure=failure))
+            result.append(replace(workload, failure=failure))
         else:
-            found.append(workload)
-    return tuple(found)
+            result.append(workload)
+    return tuple(result)
 
 
-def _with_warnings(reader: KubeReader, seen: Overview) -> Overview:
+def _with_warnings(reader: KubeReader, cluster: Overview) -> Overview:
     """Add events to the first few pods that are not ready, if their conditions have no message."""
-    pods = (
-        replace(pod, waiting_message=pod.waiting_message or newest_warning(reader, pod.namespace, pod.uid))
-        if place < MAX_CAUSES and pod.deleting_since is None
-        else pod
-        for place, pod in enumerate(seen.unready)
-    )
-    return replace(seen, unready=tuple(pods))
+    pods = list(cluster.unready)
+    for index, pod in enumerate(pods[:MAX_CAUSES]):
+        if pod.deleting_since is None and not pod.waiting_message:
+            pods[index] = replace(pod, waiting_message=newest_warning(reader, pod.namespace, pod.uid))
+    return replace(cluster, unready=tuple(pods))
 
 
 def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
@@ -122,12 +129,12 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
         return parse_reboot(app.read_only.ask(node.name, REBOOT))
 
     _ = app.pool  # one for all threads, so that a passphrase is asked for once
-    answers = attempt_all([each.node for each in report.seen.nodes], ask)
+    answers = attempt_all([each.node for each in report.overview.nodes], ask)
     reboots = {each.item.name: each.value or RebootNeed(required=None, unknown=str(each.error)) for each in answers}
-    answering = [each.item.name for each in answers if each.value]
-    states = unfinished.with_hosts(app, report.unfinished, answering)
+    reachable = [each.item.name for each in answers if each.value]
+    states = unfinished.with_hosts(app, report.unfinished, reachable)
     return replace(
-        report, seen=control_plane.with_strays(app, report.seen, answering), reboots=reboots, unfinished=states
+        report, overview=control_plane.with_strays(app, report.overview, reachable), reboots=reboots, unfinished=states
     )
 
 
@@ -138,12 +145,12 @@ def last_backup(app: Connection) -> NewestBackup:
     from orchestrator.maintenance.backups.offline_etcd import records_of_this_cluster  # noqa: PLC0415  slow, and only needed with backups
     from orchestrator.maintenance.backups.repository import Repository  # noqa: PLC0415
 
-    found, failed = Repository(app, [str(runs.snapshots())]).catalogues()
+    catalogues, failed = Repository(app, [str(runs.snapshots())]).catalogues()
     now = app.clock.wall()  # a snapshot that is dated in the future was taken with a wrong clock
-    whole = [h.record for each in found for h in each.snapshots if not h.wrong and h.record.at <= now]
-    newest = max(records_of_this_cluster(app, whole), key=lambda record: record.at, default=None)
-    return (
-        NewestBackup(newest.name, newest.at)
-        if newest
-        else NewestBackup(unread="; ".join(str(err) for _, err in failed))
-    )
+    intact = []
+    for catalogue in catalogues:
+        intact += [each.record for each in catalogue.snapshots if not each.wrong and each.record.at <= now]
+    newest = max(records_of_this_cluster(app, intact), key=lambda record: record.at, default=None)
+    if newest:
+        return NewestBackup(newest.name, newest.at)
+    return NewestBackup(unread="; ".join(str(err) for _, err in failed))

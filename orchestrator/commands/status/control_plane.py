@@ -33,39 +33,47 @@ def detached_api_servers(
         return ()
     if not advertised & registered:
         return ()
-    missing, ready = advertised - registered, {pod.node for pod in pods if pod.ready}
-    return tuple(n.name for n in nodes if n.name in ready and any(each.address in missing for each in n.addresses))
+    unregistered = advertised - registered
+    ready_nodes = {pod.node for pod in pods if pod.ready}
+    detached = []
+    for node in nodes:
+        addresses = {each.address for each in node.addresses}
+        if node.name in ready_nodes and addresses & unregistered:
+            detached.append(node.name)
+    return tuple(detached)
 
 
-def looks_empty(seen: Overview, api_servers: Sequence[Pod]) -> bool:
-    """Return whether the API server has no more than it would have on a new etcd, as after the loss of its disk."""
+def looks_empty(overview: Overview, api_servers: Sequence[Pod]) -> bool:
+    """Return whether the API server seems to run on a new, empty etcd, as after the loss of etcd's disk."""
     # A kubelet that restarts registers its node and its static pods again, but only kubeadm sets the node's role.
-    if seen.applications or any(state.node.control_plane for state in seen.nodes):
+    if overview.applications or any(state.node.control_plane for state in overview.nodes):
         return False
-    version = parse(seen.server_version)
-    may_scale_to_zero = bool(version and version.vendor)
-    return bool(api_servers) or not (seen.nodes or may_scale_to_zero)
+    if api_servers:
+        return True
+    version = parse(overview.server_version)
+    may_scale_to_zero = bool(version and version.vendor)  # a managed cluster
+    return not overview.nodes and not may_scale_to_zero
 
 
-def old_addons(reader: ClusterReader, seen: Overview) -> OutdatedAddons | None:
+def old_addons(reader: ClusterReader, overview: Overview) -> OutdatedAddons | None:
     """Return the outdated add-ons. They are upgraded last, so they only count once no control plane node is behind."""
-    version = parse(seen.server_version)
-    kubelets = [parse(state.node.kubelet_version) for state in seen.nodes if state.node.control_plane]
+    version = parse(overview.server_version)
+    kubelets = [parse(state.node.kubelet_version) for state in overview.nodes if state.node.control_plane]
     if version is None or any(kubelet != version for kubelet in kubelets):
         return None
     return outdated_addons(reader, version)
 
 
-def with_strays(app: Connection, seen: Overview, answering: Sequence[str]) -> Overview:
+def with_strays(app: Connection, overview: Overview, reachable: Sequence[str]) -> Overview:
     """Ask the etcd members on these hosts which cluster they serve."""
-    names = [member.node for member in seen.etcd.members if member.pod and member.node in answering]
+    names = [member.node for member in overview.etcd.members if member.pod and member.node in reachable]
     if len(names) < 2:
-        return seen
+        return overview
     from orchestrator.maintenance.etcd import members, status  # noqa: PLC0415  slow, and only needed with --hosts
 
     hosts, _ = status.read_hosts(app.read_only, names, all_may_be_off=True)
     strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.health == members.STRAY)
     if not strays:
-        return seen
-    health = EtcdHealth.FAILING if seen.etcd.health is EtcdHealth.FAILING else EtcdHealth.DEGRADED
-    return replace(seen, etcd=replace(seen.etcd, health=health, strays=strays))
+        return overview
+    health = EtcdHealth.FAILING if overview.etcd.health is EtcdHealth.FAILING else EtcdHealth.DEGRADED
+    return replace(overview, etcd=replace(overview.etcd, health=health, strays=strays))

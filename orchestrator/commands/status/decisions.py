@@ -34,23 +34,28 @@ def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each hold and rollout."""
     if hold := in_force(records, CLUSTER):
         yield "maintenance", f"{hold}. To lift the hold: `{hold.continuing}`"
-    for each in open_rollouts(records):
-        here = f"this cluster on {each.updated.partition('T')[0]}: {each.state}" + (
-            f" ({each.why})" if each.why else ""
+    for rollout in open_rollouts(records):
+        date = rollout.updated.partition("T")[0]
+        cluster_state = f"this cluster on {date}: {rollout.state}"
+        if rollout.why:
+            cluster_state += f" ({rollout.why})"
+        if rollout.approved_by:
+            cluster_state += f", approved by {rollout.approved_by}"
+        yield (
+            "rollout",
+            printable_line(f"{rollout.name}: {in_force(records, rollout.name) or _state(rollout)}; {cluster_state}"),
         )
-        if each.approved_by:
-            here += f", approved by {each.approved_by}"
-        yield "rollout", printable_line(f"{each.name}: {in_force(records, each.name) or _state(each)}; {here}")
 
 
 def summary(hold: HoldShape | None, rollouts: Sequence[RolloutShape]) -> str:
-    """Return the same in a few words."""
+    """Describe the hold and the rollouts in a few words, for a row of the fleet table."""
     parts = [f"held by {hold.by}"] if hold else []
-    parts += [f"rollout {each.name}: {_state(each)}" for each in rollouts]
+    parts += [f"rollout {rollout.name}: {_state(rollout)}" for rollout in rollouts]
     return printable_line("; ".join(parts))
 
 
 def _state(rollout: RolloutShape) -> str:
     if rollout.hold:
         return "held"
+    # Without a hold, a recorded state of `held` means that the hold was lifted after the rollout's last call.
     return {"approval": "needs approval", "held": "continued"}.get(rollout.rollout_state, rollout.rollout_state)

@@ -31,14 +31,14 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common, *, check: bool)
                 report = status(connection, checks[cluster.name], with_backup=False)
         except OrchestratorError as err:
             return build(FleetStatusRow, cluster, exit_code=err.exit_code, error=str(err))
-        problems = attention.summary(report.seen)
+        problems = attention.summary(report.overview)
         return build(
             FleetStatusRow,
             cluster,
             exit_code=Refused.exit_code if check and problems else 0,
             error="",
-            version=report.seen.server_version,
-            summary=output.summary(report.seen),
+            version=report.overview.server_version,
+            summary=output.summary(report.overview),
             attention="; ".join(filter(None, (*map(str, report.unfinished), problems))),
             run=report.run,
             hold=decisions.cluster_hold(report.records),

@@ -26,12 +26,12 @@ def render(status: StatusReport, stopped_since: Mapping[str, float] | None = Non
         (
             "findings",
             "How many objects need attention, by kind.",
-            [(cluster | {"kind": kind}, len(objects)) for kind, objects in findings(status.seen).items()],
+            [(cluster | {"kind": kind}, len(objects)) for kind, objects in findings(status.overview).items()],
         ),
         (
             "node_ready",
             "1 if the node is ready.",
-            [(cluster | {"node": n.node.name}, n.node.ready) for n in status.seen.nodes],
+            [(cluster | {"node": n.node.name}, n.node.ready) for n in status.overview.nodes],
         ),
         (
             "node_reboot_required",

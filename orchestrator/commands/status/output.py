@@ -1,4 +1,4 @@
-"""Format the results of `status`, `unmanaged` and `doctor`, as text and as documents."""
+"""Format the result of `status`, as text and as a document."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.cluster.unfinished.facts import Unfinished
 from orchestrator.commands.status import decisions, schema
 from orchestrator.commands.status.overview import (
+    BlockingBudget,
     EtcdHealth,
     EtcdOverview,
     LockHolder,
@@ -19,8 +20,8 @@ from orchestrator.commands.status.overview import (
     NewestBackup,
     NodeState,
     Overview,
+    PlacementReason,
     StatusReport,
-    Why,
 )
 from orchestrator.kube.model import CLUSTER_STOPPED, Pod
 from orchestrator.kube.server_info import Credentials
@@ -35,30 +36,32 @@ from orchestrator.text import names, shorten
 T = TypeVar("T")
 
 #: The number of rows in a section before the rest is only counted: by default, and with `-v`.
-BRIEF_ROWS, ROWS = 6, 40
-_LABEL = 14
+BRIEF_ROWS = 6
+VERBOSE_ROWS = 40
+_LABEL_WIDTH = 14
 #: The longest Kubernetes message in a line. JSON output has the whole message.
-SENTENCE = 120
+_MAX_MESSAGE = 120
 
-
-# ---- status ---------------------------------------------------------------------------------------------------
 ALL_CLEAR = "Nothing needs attention."
 
 
 def status(result: StatusReport, *, verbose: bool = False, everything: bool = False, wide: bool = False) -> str:
     """Format the result of `status`. `verbose` adds sections, and `everything` also shows all of their rows."""
-    seen, at = result.seen, result.at
-    rows = None if everything else ROWS if verbose else BRIEF_ROWS
-    attention = bullets(_attention(seen, result.stopped_runs, at, rows))
+    overview = result.overview
+    at = result.at
+    max_rows: int | None = VERBOSE_ROWS if verbose else BRIEF_ROWS
+    if everything:
+        max_rows = None
+    attention = bullets(_attention(overview, result.stopped_runs, at, max_rows))
     sections = {
         "UNFINISHED": _unfinished(result.unfinished),
         "ATTENTION": attention,
-        "REBOOTS": bullets(limited(_reboots(result.reboots), rows)),
-        "NODES": _nodes_table(seen.nodes, at, rows, wide=wide),
+        "REBOOTS": bullets(limited(_reboots(result.reboots), max_rows)),
+        "NODES": _nodes_table(overview.nodes, at, max_rows, wide=wide),
     }
     footer = f"To see which applications run where, and more: {suggest.orchestrator('status -v')}"
     if verbose or everything:
-        sections |= _details(seen, rows, wide=wide)
+        sections |= _details(overview, max_rows, wide=wide)
         footer = f"For etcd's version, endpoints and certificates: {suggest.orchestrator('etcd status')}"
     lines = _summary_lines(result)
     if not attention and not result.unfinished:
@@ -70,21 +73,30 @@ def status(result: StatusReport, *, verbose: bool = False, everything: bool = Fa
 
 
 def _summary_lines(result: StatusReport) -> list[str]:
-    seen, at = result.seen, result.at
-    head = (
-        ("cluster", f"{result.server} (context {result.context or 'in-cluster'})"),
-        ("version", f"API server {seen.server_version or 'unknown'}, kubelet {_kubelet_versions(seen)}"),
-        *([("trial", trials.describe(result.trial, at))] if result.trial else []),
-        *([("run", describe_run(result.run))] if result.run else []),
-        *decisions.labeled_lines(result.records),
-        ("nodes", _nodes_line(seen)),
-        ("applications", _applications_line(seen)),
-        ("etcd", _etcd_line(seen.etcd)),
-        *([("checks", _checks_line(seen))] if seen.checks else []),
-        ("certificates", f"API server: {_expiry(result.server_expires, at)}; {_credentials(result.credentials, at)}"),
-        ("last backup", _backup_line(result.backup, at)),
-    )
-    return [line for label, text in head for line in wrapped(f"{label:<{_LABEL}}{text}", _LABEL)]
+    lines: list[str] = []
+    for label, text in _summary_fields(result):
+        lines += wrapped(label.ljust(_LABEL_WIDTH) + text, _LABEL_WIDTH)
+    return lines
+
+
+def _summary_fields(result: StatusReport) -> Iterator[tuple[str, str]]:
+    """Yield the label and the text of each line at the top of the screen."""
+    overview = result.overview
+    at = result.at
+    yield "cluster", f"{result.server} (context {result.context or 'in-cluster'})"
+    yield "version", f"API server {overview.server_version or 'unknown'}, kubelet {_kubelet_versions(overview)}"
+    if result.trial:
+        yield "trial", trials.describe(result.trial, at)
+    if result.run:
+        yield "run", describe_run(result.run)
+    yield from decisions.labeled_lines(result.records)
+    yield "nodes", _nodes_line(overview)
+    yield "applications", _applications_line(overview)
+    yield "etcd", _etcd_line(overview.etcd)
+    if overview.checks:
+        yield "checks", _checks_line(overview)
+    yield "certificates", f"API server: {_expiry(result.server_expires, at)}; {_credentials(result.credentials, at)}"
+    yield "last backup", _backup_line(result.backup, at)
 
 
 def describe_run(run: LockHolder | schema.LockHolderShape) -> str:
@@ -93,25 +105,29 @@ def describe_run(run: LockHolder | schema.LockHolderShape) -> str:
     return text if run.active else f"{text} (no longer running: {run.id})"
 
 
-def _checks_line(seen: Overview) -> str:
-    return ", ".join(f"{each.check.name} {'FAILS' if each.failure else 'passes'}" for each in seen.checks)
+def _checks_line(overview: Overview) -> str:
+    return ", ".join(f"{each.check.name} {'FAILS' if each.failure else 'passes'}" for each in overview.checks)
 
 
-def _details(seen: Overview, rows: int | None, *, wide: bool) -> dict[str, list[str]]:
+def _details(overview: Overview, max_rows: int | None, *, wide: bool) -> dict[str, list[str]]:
     """Return the sections that only `-v` shows."""
-    unschedulable = [f"{n.node.name}: {'; '.join(n.obstacles)}" for n in seen.nodes if n.obstacles]
-    empty = [f"{n.node.name}: {n.empty}" for n in seen.nodes if n.empty]
+    unschedulable = [f"{n.node.name}: {'; '.join(n.obstacles)}" for n in overview.nodes if n.obstacles]
+    empty = [f"{n.node.name}: {n.empty}" for n in overview.nodes if n.empty]
     return {
-        "UNSCHEDULABLE NODES": bullets(limited(unschedulable, rows)),
-        "EMPTY NODES": bullets(limited(empty, rows)),
-        "PODS ON CONTROL PLANE NODES": bullets(limited(list(_placements(seen.nodes)), rows)),
-        "APPLICATIONS": _applications_table(seen.applications, rows, wide=wide),
+        "UNSCHEDULABLE NODES": bullets(limited(unschedulable, max_rows)),
+        "EMPTY NODES": bullets(limited(empty, max_rows)),
+        "PODS ON CONTROL PLANE NODES": bullets(limited(list(_placements(overview.nodes)), max_rows)),
+        "APPLICATIONS": _applications_table(overview.applications, max_rows, wide=wide),
     }
 
 
 def _unfinished(states: Iterable[Unfinished]) -> list[str]:
     """List each state with the commands that resolve it. Commands are not wrapped, so that they can be pasted."""
-    return [line for each in states for line in (*bullets([str(each)]), *(f"    {way}" for way in each.remedies))]
+    lines: list[str] = []
+    for state in states:
+        lines += bullets([str(state)])
+        lines += [f"    {remedy}" for remedy in state.remedies]
+    return lines
 
 
 def _backup_line(last: NewestBackup, at: float) -> str:
@@ -120,8 +136,8 @@ def _backup_line(last: NewestBackup, at: float) -> str:
     return f"{ago(at - last.at)} ago, {last.name}" if last.at is not None else "none on this machine"
 
 
-def _nodes_line(seen: Overview) -> str:
-    counts = summary(seen)
+def _nodes_line(overview: Overview) -> str:
+    counts = summary(overview)
     parts = [f"{counts.ready} Ready"]
     if counts.nodes > counts.ready:
         parts.append(f"{counts.nodes - counts.ready} NotReady")
@@ -139,14 +155,14 @@ _SKEW = {
 }
 
 
-def _kubelet_versions(seen: Overview) -> str:
-    counted = sorted(Counter((n.node.kubelet_version or "unknown", n.skew) for n in seen.nodes).items())
+def _kubelet_versions(overview: Overview) -> str:
+    counted = sorted(Counter((n.node.kubelet_version or "unknown", n.skew) for n in overview.nodes).items())
     return ", ".join(f"{version} on {count(n, 'node')}{_SKEW[skew]}" for (version, skew), n in counted) or "none"
 
 
-def _applications_line(seen: Overview) -> str:
-    counts = summary(seen)
-    hosts = {node for application in seen.applications for node, _ in application.nodes}
+def _applications_line(overview: Overview) -> str:
+    counts = summary(overview)
+    hosts = {node for application in overview.applications for node, _ in application.nodes}
     text = f"{counts.applications} on {count(len(hosts), 'node')}"
     if counts.system_applications:
         text += f" ({counts.system_applications} in kube-system)"
@@ -191,55 +207,58 @@ def _credentials(credentials: Credentials, at: float) -> str:
     return f"{subject}: {'renewed automatically' if credentials.renews else _expiry(credentials.expires, at)}"
 
 
-def _attention(seen: Overview, stopped_runs: Mapping[str, str], at: float, rows: int | None) -> list[str]:
-    blocking = [
-        f"PDB {s.budget.key} ({s.budget.rule}) blocks evictions: {s.why}"
-        + (f"; not ready: {names(s.unready)}" if s.unready else "")
-        for s in sorted(seen.blocking_budgets, key=lambda s: not s.never)
-        if not s.on_demand
-    ]
+def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, max_rows: int | None) -> list[str]:
+    permanent_first = sorted(overview.blocking_budgets, key=lambda pdb: not pdb.never)
+    blocking = [_blocking_line(pdb) for pdb in permanent_first if not pdb.on_demand]
     overlapping = [
         f"PDBs {' and '.join(o.budgets)} in {o.namespace} overlap, so {count(len(o.pods), 'pod')} cannot be evicted"
         f" ({names(o.pods)})"
-        for o in seen.overlapping
+        for o in overview.overlapping
     ]
     left_behind = [
         f"pod {p.key} on {p.node} was detached from its ReplicaSet by the unfinished run {p.move.run}."
         f" To reattach it: {reattach_command(p)}"
-        for p in seen.left_behind
+        for p in overview.left_behind
         if p.move
     ]
     kinds = (
-        list(_control_plane_problems(seen)),
-        list(_node_problems(seen.nodes, stopped_runs, at)),
-        [f"etcd is {seen.etcd.health.value}"] if seen.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING) else [],
-        [f"health check {each.check.name}: {each.failure}" for each in seen.checks if each.failure],
+        list(_control_plane_problems(overview)),
+        list(_node_problems(overview.nodes, stopped_runs, at)),
+        [f"etcd is {overview.etcd.health.value}"]
+        if overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
+        else [],
+        [f"health check {each.check.name}: {each.failure}" for each in overview.checks if each.failure],
         blocking,
         overlapping,
-        [_missing_line(each) for each in seen.missing],
-        [_unready_line(p, at) for p in seen.unready],
+        [_missing_line(each) for each in overview.missing],
+        [_unready_line(p, at) for p in overview.unready],
         left_behind,
     )
-    return [line for kind in kinds for line in limited(kind, rows)]
+    return [line for kind in kinds for line in limited(kind, max_rows)]
 
 
-def _control_plane_problems(seen: Overview) -> Iterator[str]:
-    if seen.empty:
+def _blocking_line(pdb: BlockingBudget) -> str:
+    text = f"PDB {pdb.budget.key} ({pdb.budget.rule}) blocks evictions: {pdb.why}"
+    return f"{text}; not ready: {names(pdb.unready)}" if pdb.unready else text
+
+
+def _control_plane_problems(overview: Overview) -> Iterator[str]:
+    if overview.empty:
         yield (
             "the API server that answered has no workloads and no control plane nodes: its etcd member may have lost "
             f"its data, and started an empty cluster. To check: {suggest.orchestrator('etcd status')}"
         )
-    for node in seen.etcd.strays:
+    for node in overview.etcd.strays:
         repair = suggest.orchestrator("etcd replace-member", node)
         yield f"node {node} serves a different etcd cluster, whose writes will be lost. To repair it: {repair}"
-    for node in seen.detached:
-        if node not in seen.etcd.strays:
+    for node in overview.detached:
+        if node not in overview.etcd.strays:
             yield (
                 f"the API server on {node} is not an endpoint of the kubernetes Service: it has just stopped, or it "
                 f"serves a different etcd cluster. To check: {suggest.orchestrator('etcd status')}"
             )
-    if seen.outdated_addons:
-        yield f"{seen.outdated_addons}. To upgrade them: {seen.outdated_addons.remedy}"
+    if overview.outdated_addons:
+        yield f"{overview.outdated_addons}. To upgrade them: {overview.outdated_addons.remedy}"
 
 
 def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:
@@ -286,21 +305,23 @@ def _state(state: str, since: float | None, at: float) -> str:
 def _unready_line(pod: Pod, at: float) -> str:
     where = f" on {pod.node}" if pod.node else " (no node)"
     why = unready_why(pod)
-    says = f": {shorten(pod.waiting_message, SENTENCE)}" if pod.waiting_message and pod.deleting_since is None else ""
+    message = (
+        f": {shorten(pod.waiting_message, _MAX_MESSAGE)}" if pod.waiting_message and pod.deleting_since is None else ""
+    )
     since = unready_since(pod)
     age = "" if since is None else f"; began {ago(at - since)} ago"
-    return f"pod {pod.key}{where} is not ready" + (f" ({why}{says})" if why else "") + age
+    return f"pod {pod.key}{where} is not ready" + (f" ({why}{message})" if why else "") + age
 
 
 def _missing_line(missing: MissingPods) -> str:
-    application, count = missing.application, missing.count
-    name, wanted = application.identity, application.wanted or 0
-    why = f": {shorten(missing.why, SENTENCE)}" if missing.why else ""
-    return f"{name.kind} {name.namespace}/{name.name} has {wanted - count} of {wanted} pods{why}"
+    identity = missing.application.identity
+    wanted = missing.application.wanted or 0
+    why = f": {shorten(missing.why, _MAX_MESSAGE)}" if missing.why else ""
+    return f"{identity.kind} {identity.namespace}/{identity.name} has {wanted - missing.count} of {wanted} pods{why}"
 
 
-def _nodes_table(nodes: Sequence[NodeState], at: float, rows: int | None, *, wide: bool) -> list[str]:
-    shown, rest = _notable_first(nodes, lambda n: not n.node.ready or n.cordon or n.skew is not Skew.WITHIN, rows)
+def _nodes_table(nodes: Sequence[NodeState], at: float, max_rows: int | None, *, wide: bool) -> list[str]:
+    shown, rest = _notable_first(nodes, lambda n: not n.node.ready or n.cordon or n.skew is not Skew.WITHIN, max_rows)
     header = ("NAME", "ROLES", "STATUS", "SINCE", "KUBELET", "PODS", "APPS", "SCHEDULABLE")
     optional = ("APPS", "SINCE", "PODS", "ROLES", "KUBELET")
     return columns(header, (_node_row(n, at) for n in shown), optional=optional, wide=wide) + rest
@@ -329,23 +350,23 @@ def _schedulable(state: NodeState) -> str:
 
 
 _PLACEMENTS = {
-    Why.STATIC: "static, run by the kubelet",
-    Why.DAEMON_SET: "DaemonSet that tolerates the taint",
-    Why.TOLERATES: "toleration for the taint",
-    Why.NO_TAINT: "the node is not tainted",
-    Why.DESPITE: "no toleration; older than the taint, or bound without the scheduler",
+    PlacementReason.STATIC: "static, run by the kubelet",
+    PlacementReason.DAEMON_SET: "DaemonSet that tolerates the taint",
+    PlacementReason.TOLERATES: "toleration for the taint",
+    PlacementReason.NO_TAINT: "the node is not tainted",
+    PlacementReason.DESPITE: "no toleration; older than the taint, or bound without the scheduler",
 }
 
 
 def _placements(nodes: Iterable[NodeState]) -> Iterator[str]:
     for state in nodes:
-        for placed in state.placements:
-            pods = count(len(placed.pods), "pod")
-            yield f"{state.node.name}: {pods} ({_PLACEMENTS[placed.why]}): {names(placed.pods)}"
+        for placement in state.placements:
+            pods = count(len(placement.pods), "pod")
+            yield f"{state.node.name}: {pods} ({_PLACEMENTS[placement.why]}): {names(placement.pods)}"
 
 
-def _applications_table(applications: Sequence[Application], rows: int | None, *, wide: bool) -> list[str]:
-    shown, rest = _notable_first(applications, lambda a: a.ready < max(a.pods, a.wanted or 0), rows)
+def _applications_table(applications: Sequence[Application], max_rows: int | None, *, wide: bool) -> list[str]:
+    shown, rest = _notable_first(applications, lambda a: a.ready < max(a.pods, a.wanted or 0), max_rows)
     table = (
         (a.identity.namespace, a.identity.name, a.identity.kind, _ready(a), names([n for n, _ in a.nodes]) or "-")
         for a in shown
@@ -360,19 +381,13 @@ def _ready(application: Application) -> str:
 
 
 def _notable_first(
-    items: Sequence[T], notable: Callable[[T], object], rows: int | None
+    items: Sequence[T], notable: Callable[[T], object], max_rows: int | None
 ) -> tuple[Sequence[T], list[str]]:
-    """Return at most `rows` items, the notable ones first, and a line that counts the rest."""
-    if rows is None or len(items) <= rows:
+    """Return at most `max_rows` items, the notable ones first, and a line that counts the rest."""
+    if max_rows is None or len(items) <= max_rows:
         return items, []
     order = sorted(items, key=lambda item: not notable(item))
-    return order[:rows], [f"... and {len(items) - rows} more (--all shows them)"]
-
-
-# ---- unmanaged ------------------------------------------------------------------------------------------------
-
-
-# ---- doctor ---------------------------------------------------------------------------------------------------
+    return order[:max_rows], [f"... and {len(items) - max_rows} more (--all shows them)"]
 
 
 # ---- documents ------------------------------------------------------------------------------------------------
@@ -380,24 +395,30 @@ def _notable_first(
 
 def cluster_status(status: StatusReport) -> schema.ClusterStatus:
     """Return the document of `status`."""
-    seen, credentials = status.seen, status.credentials
-    addons = seen.outdated_addons
+    overview = status.overview
+    credentials = status.credentials
+    addons = overview.outdated_addons
     return build(
         schema.ClusterStatus,
         read_at=iso(status.at),
-        server=schema.ServerShape(status.server, status.context, seen.server_version),
-        summary=summary(seen),
-        nodes=[_node(n, (status.reboots or {}).get(n.node.name)) for n in seen.nodes],
-        applications=[build(schema.ApplicationShape, a, a.identity, nodes=dict(a.nodes)) for a in seen.applications],
-        budgets=[build(schema.BudgetShape, s, s.budget, unready_pods=s.unready) for s in seen.blocking_budgets],
-        overlapping_budgets=seen.overlapping,
-        unready_pods=[_unready(p) for p in seen.unready],
+        server=schema.ServerShape(status.server, status.context, overview.server_version),
+        summary=summary(overview),
+        nodes=[_node(n, (status.reboots or {}).get(n.node.name)) for n in overview.nodes],
+        applications=[
+            build(schema.ApplicationShape, a, a.identity, nodes=dict(a.nodes)) for a in overview.applications
+        ],
+        budgets=[build(schema.BudgetShape, s, s.budget, unready_pods=s.unready) for s in overview.blocking_budgets],
+        overlapping_budgets=overview.overlapping,
+        unready_pods=[_unready(p) for p in overview.unready],
         missing_pods=[
             build(schema.MissingShape, m, m.application.identity, wanted=m.application.wanted or 0, missing=m.count)
-            for m in seen.missing
+            for m in overview.missing
         ],
         etcd=build(
-            schema.EtcdShape, seen.etcd, api_server_check=seen.etcd.answers, control_planes_without=seen.etcd.without
+            schema.EtcdShape,
+            overview.etcd,
+            api_server_check=overview.etcd.answers,
+            control_planes_without=overview.etcd.without,
         ),
         certificates=schema.CertificatesShape(
             iso(status.server_expires),
@@ -408,13 +429,13 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         run=status.run,
         hold=decisions.cluster_hold(status.records),
         rollouts=decisions.open_rollouts(status.records),
-        detached_api_servers=list(seen.detached),
+        detached_api_servers=list(overview.detached),
         outdated_kube_proxy=str(addons.kube_proxy) if addons and addons.kube_proxy else None,
         outdated_core_dns=str(addons.coredns) if addons and addons.coredns else None,
-        empty=seen.empty,
+        empty=overview.empty,
         health_checks=[
             schema.HealthCheckShape(each.check.name, not each.failure, list(each.problems.values()), each.error)
-            for each in seen.checks
+            for each in overview.checks
         ],
         unfinished=[
             schema.UnfinishedShape(each.state.value, each.text, list(each.nodes), list(each.remedies))
@@ -423,18 +444,18 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
     )
 
 
-def summary(seen: Overview) -> schema.Summary:
+def summary(overview: Overview) -> schema.Summary:
     """Return the summary of an overview."""
     return schema.Summary(
-        nodes=len(seen.nodes),
-        ready=sum(n.node.ready for n in seen.nodes),
-        cordoned=sum(n.cordon is not None for n in seen.nodes),
-        take_workloads=sum(n.takes_workloads for n in seen.nodes),
-        applications=len(seen.applications),
-        system_applications=sum(a.system for a in seen.applications),
-        static_pods=seen.static_pods,
-        finished_pods=seen.finished_pods,
-        unready_pods=len(seen.unready),
+        nodes=len(overview.nodes),
+        ready=sum(n.node.ready for n in overview.nodes),
+        cordoned=sum(n.cordon is not None for n in overview.nodes),
+        take_workloads=sum(n.takes_workloads for n in overview.nodes),
+        applications=len(overview.applications),
+        system_applications=sum(a.system for a in overview.applications),
+        static_pods=overview.static_pods,
+        finished_pods=overview.finished_pods,
+        unready_pods=len(overview.unready),
     )
 
 
@@ -452,13 +473,23 @@ def _node(state: NodeState, reboot: RebootNeed | None) -> schema.NodeShape:
 
 
 def _cordon(cordon: NodeCordon) -> schema.CordonShape:
-    since = iso(cordon.since)
-    return schema.CordonShape(cordon.owner or None, cordon.reason, cordon.run or None, cordon.manager or None, since)
+    return schema.CordonShape(
+        owner=cordon.owner or None,
+        reason=cordon.reason,
+        run=cordon.run or None,
+        manager=cordon.manager or None,
+        since=iso(cordon.since),
+    )
 
 
 def _unready(pod: Pod) -> schema.UnreadyShape:
     return schema.UnreadyShape(
-        pod.key, pod.node or None, pod.phase, iso(unready_since(pod)), unready_why(pod), pod.waiting_message
+        pod=pod.key,
+        node=pod.node or None,
+        phase=pod.phase,
+        since=iso(unready_since(pod)),
+        why=unready_why(pod),
+        message=pod.waiting_message,
     )
 
 

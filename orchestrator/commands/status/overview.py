@@ -28,7 +28,7 @@ from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 MOVE_S = 900.0
 
 
-class Why(StrEnum):
+class PlacementReason(StrEnum):
     """Why a pod runs on a control plane node. The values appear in JSON, so they never change."""
 
     STATIC = "static: run by the kubelet itself"
@@ -42,7 +42,7 @@ class Why(StrEnum):
 class Placement:
     """Pods that run on a control plane node for the same reason."""
 
-    why: Why
+    why: PlacementReason
     pods: tuple[str, ...]
 
 
@@ -178,7 +178,7 @@ class StatusReport:
     server: str  # the URL of the API server
     context: str  # the context of the kubeconfig; "" inside a pod
     at: float  # when the cluster was read, in seconds since the epoch
-    seen: Overview
+    overview: Overview
     server_expires: float | None  # when the API server's certificate expires; None if unknown
     credentials: Credentials  # the user's credentials
     backup: NewestBackup = NewestBackup()
@@ -203,32 +203,35 @@ def overview(
     now: float = math.inf,
 ) -> Overview:
     """Compute the overview. Conditions that have only just begun are ignored. Read `workloads` after the pods."""
-    everything = tuple(pods)
-    owned = tuple(workloads)
-    owners = Owners(owned)
-    live = [p for p in everything if not p.finished]
+    all_pods = tuple(pods)
+    all_workloads = tuple(workloads)
+    owners = Owners(all_workloads)
+    live = [p for p in all_pods if not p.finished]
     by_node: dict[str, list[Pod]] = defaultdict(list)
     for pod in live:
         by_node[pod.node].append(pod)
     ordered = sorted(nodes, key=lambda n: n.name)
-    found = applications(live, owned, owners)
-    missing = {application.identity: count for application in found if (count := application.missing(now))}
-    lacking = [pod for pod in live if owners.identity(pod) in missing]
-    blocking_budgets, overlapping = _budgets(tuple(budgets), live, lacking)
+    all_applications = applications(live, all_workloads, owners)
+    missing = {}
+    for application in all_applications:
+        if count := application.missing(now):
+            missing[application.identity] = count
+    under_replicated = [pod for pod in live if owners.identity(pod) in missing]
+    blocking_budgets, overlapping = _budgets(tuple(budgets), live, under_replicated)
     return Overview(
         server_version=server_version,
         nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in ordered),
-        applications=found,
+        applications=all_applications,
         static_pods=sum(p.mirror for p in live),
-        finished_pods=len(everything) - len(live),
-        blocking_budgets=_with_operators(blocking_budgets, ClusterFacts((), everything, workloads=owned)),
+        finished_pods=len(all_pods) - len(live),
+        blocking_budgets=_with_operators(blocking_budgets, ClusterFacts((), all_pods, workloads=all_workloads)),
         overlapping=overlapping,
         unready=tuple(sorted((p for p in live if not p.ready), key=lambda p: p.key)),
         etcd=_etcd(live, ordered, answers=etcd_answers),
         left_behind=tuple(p for p in live if p.move and now - p.move.at > MOVE_S),
         missing=tuple(
             MissingPods(each, missing[each.identity], each.workload.failure if each.workload else "")
-            for each in found
+            for each in all_applications
             if each.identity in missing
         ),
     )
@@ -236,15 +239,15 @@ def overview(
 
 def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, now: float) -> NodeState:
     cordon = cordon_of(node)
-    hindered = obstacles(node)
+    node_obstacles = obstacles(node)
     return NodeState(
         node=node,
         skew=versions.kubelet_skew(node.kubelet_version, server_version),
         cordon=cordon,
-        obstacles=hindered,
+        obstacles=node_obstacles,
         pods=len(pods),
         applications=len({owners.identity(p) for p in pods if not p.mirror}),
-        empty=_empty(pods, hindered),
+        empty=_why_empty(pods, node_obstacles),
         placements=_placements(node, pods) if node.control_plane else (),
         shut_out=shut_out(node, now),
     )
@@ -254,7 +257,7 @@ def _of_daemon_set(pod: Pod) -> bool:
     return pod.controller is not None and pod.controller.kind == "DaemonSet"
 
 
-def _empty(pods: Sequence[Pod], obstacles: Sequence[str]) -> str:
+def _why_empty(pods: Sequence[Pod], obstacles: Sequence[str]) -> str:
     if not all(p.mirror or _of_daemon_set(p) for p in pods):
         return ""
     why = "; ".join(obstacles) or "nothing has been scheduled here; running pods are not rebalanced"
@@ -268,55 +271,62 @@ def _placements(node: Node, pods: Iterable[Pod]) -> tuple[Placement, ...]:
     the pods.
     """
     taints = [t for t in node.taints if t.effect in REPELLING and not t.key.startswith("node.kubernetes.io/")]
-    groups: dict[Why, list[str]] = {why: [] for why in Why}
+    groups: dict[PlacementReason, list[str]] = {why: [] for why in PlacementReason}
     for pod in pods:
         groups[_why_here(pod, taints)].append(pod.key)
     return tuple(Placement(why, tuple(sorted(keys))) for why, keys in groups.items() if keys)
 
 
-def _why_here(pod: Pod, taints: Sequence[Taint]) -> Why:
+def _why_here(pod: Pod, taints: Sequence[Taint]) -> PlacementReason:
     if pod.mirror:
-        return Why.STATIC
+        return PlacementReason.STATIC
     if not taints:
-        return Why.NO_TAINT
+        return PlacementReason.NO_TAINT
     if not all(any(t.covers(taint) for t in pod.tolerations) for taint in taints):
-        return Why.DESPITE
-    return Why.DAEMON_SET if _of_daemon_set(pod) else Why.TOLERATES
+        return PlacementReason.DESPITE
+    return PlacementReason.DAEMON_SET if _of_daemon_set(pod) else PlacementReason.TOLERATES
 
 
 def _budgets(
-    budgets: Sequence[Budget], pods: Iterable[Pod], lacking: Sequence[Pod]
+    budgets: Sequence[Budget], pods: Iterable[Pod], under_replicated: Sequence[Pod]
 ) -> tuple[tuple[BlockingBudget, ...], tuple[Overlap, ...]]:
-    """Find PDBs that allow no eviction, and pods with several PDBs. `lacking` are pods with missing siblings."""
+    """Find PDBs that allow no eviction, and pods with several PDBs.
+
+    `under_replicated` are the existing pods of the workloads that have fewer pods than desired.
+    """
     index = _by_label(budgets)
     unready: dict[str, list[str]] = defaultdict(list)
-    together: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
+    pods_by_overlap: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
     for pod in pods:
         covering = _covering(pod, index)
         if len(covering) > 1:
-            together[pod.namespace, tuple(sorted(b.name for b in covering))].append(pod.key)
+            pods_by_overlap[pod.namespace, tuple(sorted(b.name for b in covering))].append(pod.key)
         if not pod.ready:
             for budget in covering:
                 unready[budget.key].append(pod.key)
-    short = {budget.key for pod in lacking for budget in _covering(pod, index)}
-    blocking_budgets = (
-        _blocking(b, tuple(sorted(unready[b.key])), short=b.key in short) for b in sorted(budgets, key=lambda b: b.key)
-    )
-    overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(together.items()))
-    return tuple(s for s in blocking_budgets if s), tuple(overlapping)
+    incomplete = {budget.key for pod in under_replicated for budget in _covering(pod, index)}
+    blocking_budgets = []
+    for budget in sorted(budgets, key=lambda budget: budget.key):
+        unready_pods = tuple(sorted(unready[budget.key]))
+        if blocking := _blocking(budget, unready_pods, lacks_pods=budget.key in incomplete):
+            blocking_budgets.append(blocking)
+    overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(pods_by_overlap.items()))
+    return tuple(blocking_budgets), tuple(overlapping)
 
 
 def _with_operators(blocking: Sequence[BlockingBudget], facts: ClusterFacts) -> tuple[BlockingBudget, ...]:
     """Mark the PDBs that are closed on purpose."""
     if not blocking:
         return ()
-    lookup, why = Lookup(facts), "its operator opens it during a drain"
+    lookup = Lookup(facts)
+    why = "its operator opens it during a drain"
     return tuple(
         replace(each, why=why, never=False, on_demand=True) if opens_on_demand(lookup, each.budget) else each
         for each in blocking
     )
 
 
+#: A namespace, a label key and its value. The last two are "" for a selector without matchLabels.
 _Label = tuple[str, str, str]
 
 
@@ -331,16 +341,19 @@ def _by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
 
 
 def _covering(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
-    labels = [("", ""), *pod.labels.items()]
-    return [b for key, value in labels for b in index.get((pod.namespace, key, value), ()) if b.covers(pod)]
+    """Return the PDBs that select a pod."""
+    candidates: list[Budget] = []
+    for key, value in [("", ""), *pod.labels.items()]:
+        candidates += index.get((pod.namespace, key, value), ())
+    return [budget for budget in candidates if budget.covers(pod)]
 
 
-def _blocking(budget: Budget, unready: tuple[str, ...], *, short: bool) -> BlockingBudget | None:
-    """Explain why the PDB allows no eviction; None if it allows one, or has no pods. `short`: pods are missing."""
+def _blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: bool) -> BlockingBudget | None:
+    """Explain why the PDB allows no eviction; None if it allows one, or has no pods."""
     closed_budget = closed(budget)
     if closed_budget is None:
         return None
-    if short and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:
+    if lacks_pods and (corrected := with_missing_pods(closed_budget.why)) != closed_budget.why:
         closed_budget = ClosedBudget(corrected)
     lenient = budget.always_allow_unhealthy and unready
     why = f"{closed_budget.why}; unready pods can still be evicted" if lenient else closed_budget.why
@@ -356,18 +369,19 @@ def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, answers: bool | None) -
         if p.mirror and p.namespace == "kube-system" and p.labels.get("component") == "etcd"
     )
     if rancher.distribution(nodes):  # roles say which servers have a member
-        own = {m.node: m for m in members}
-        members = tuple(_embedded(n, own.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
+        static_pods = {m.node: m for m in members}
+        members = tuple(_rancher_member(n, static_pods.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
         return EtcdOverview(_etcd_health(members, (), answers=answers), answers, members, ())
     hosts = {m.node for m in members}
     without = tuple(n.name for n in nodes if n.control_plane and members and n.name not in hosts)
     return EtcdOverview(_etcd_health(members, without, answers=answers), answers, members, without)
 
 
-def _embedded(node: Node, pod: EtcdMember | None) -> EtcdMember:
+def _rancher_member(node: Node, pod: EtcdMember | None) -> EtcdMember:
     """Assess the etcd member of a k3s or RKE2 server. Older releases have no node condition for it."""
     voter = node.conditions.get(rancher.VOTER)
-    ready = (voter.status == "True" if voter else node.ready) and not node.lost and (pod is None or pod.ready)
+    is_voting = voter.status == "True" if voter else node.ready
+    ready = is_voting and not node.lost and (pod is None or pod.ready)
     return EtcdMember(pod.pod if pod else "", node.name, ready)
 
 

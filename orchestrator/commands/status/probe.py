@@ -31,13 +31,14 @@ def probe_shapes(results: Mapping[str, ProbeResult]) -> list[ProbeShape]:
 
 def probe_lines(results: Mapping[str, ProbeResult]) -> Iterator[str]:
     """Format the results, once for all nodes that share one."""
-    nodes: dict[str, list[str]] = {}
+    nodes_by_outcome: dict[str, list[str]] = {}
     for node, result in results.items():
         parts = [f"passed: {', '.join(result.passed)}"] if result.passed else []
         if result.not_checked:
             parts.append(f"not checked: {result.not_checked}")
-        nodes.setdefault(f"FAILED: {result.problem}" if result.failed else "; ".join(parts), []).append(node)
+        outcome = f"FAILED: {result.problem}" if result.failed else "; ".join(parts)
+        nodes_by_outcome.setdefault(outcome, []).append(node)
     yield "PROBE" if results else "PROBE: no node can take pods"
-    for outcome in sorted(nodes):
-        yield f"  {names(nodes[outcome], 3)}"
+    for outcome in sorted(nodes_by_outcome):
+        yield f"  {names(nodes_by_outcome[outcome], 3)}"
         yield from wrapped(f"    {outcome}", 6)

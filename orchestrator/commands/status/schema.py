@@ -1,4 +1,4 @@
-"""Documents of `status`, `unmanaged` and `doctor`."""
+"""The documents of `status`."""
 
 from __future__ import annotations
 

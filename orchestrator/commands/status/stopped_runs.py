@@ -16,16 +16,16 @@ def stopped_since(app: Connection) -> dict[str, float]:
     A playbook stands for its commands. A run no longer counts once the same command has succeeded later, such as
     the next night's backup.
     """
-    listed = {run.id: run for run in runs.listing() if not run.playbook and run.state != "running"}
+    summaries = {run.id: run for run in runs.listing() if not run.playbook and run.state != "running"}
     finished: set[tuple[str, ...]] = set()
     stopped = {}
-    for run in runs.journals(listed.values()):
+    for run in runs.journals(summaries.values()):
         if not is_of_cluster(run, app.session):
             continue
-        work = (run.plan.of_run, *(run.meta.get("command") or [run.run]))  # the oldest journals have no command
+        command_key = (run.plan.of_run, *(run.meta.get("command") or [run.run]))  # the oldest journals have no command
         if run.state == "finished":
-            finished.add(work)
-        elif listed[run.run].open and work not in finished:
+            finished.add(command_key)
+        elif summaries[run.run].open and command_key not in finished:
             stopped[run.run] = journal.records(runs.directory(run.run))[-1]["at"]
     return stopped
 

@@ -26,18 +26,18 @@ def without_hosts(
     app: Connection, info: ServerInfo, nodes: Sequence[Node], pods: Sequence[Pod], trial: Trial | None
 ) -> tuple[Unfinished, ...]:
     """Return the states that the API and this user's journals show."""
-    found = [*facts.states_of_nodes(nodes), *_interrupted_restores(app)]
+    states = [*facts.states_of_nodes(nodes), *_interrupted_restores(app)]
     if any(pod.mirror and pod.key.startswith("kube-system/kube-controller-manager-") for pod in pods):
-        found += facts.states_of_controller_managers(info.server_settings("kube-controller-manager"))
+        states += facts.states_of_controller_managers(info.server_settings("kube-controller-manager"))
     if trial:
-        found.append(facts.on_trial(trial))
-    return facts.merge(found)
+        states.append(facts.on_trial(trial))
+    return facts.merge(states)
 
 
-def with_hosts(app: Connection, known: Sequence[Unfinished], answering: Sequence[str]) -> tuple[Unfinished, ...]:
-    """Add the states on these hosts. They know better than a journal whether a restore still keeps anything stopped."""
-    kept = [each for each in known if each.state is not UnfinishedState.RESTORING or not answering]
-    return facts.merge([*kept, *read_states(app.read_only, answering)])
+def with_hosts(app: Connection, known: Sequence[Unfinished], reachable: Sequence[str]) -> tuple[Unfinished, ...]:
+    """Add the states on these hosts. They override the journals on whether a restore is still in progress."""
+    still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING or not reachable]
+    return facts.merge([*still_valid, *read_states(app.read_only, reachable)])
 
 
 def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
@@ -46,11 +46,20 @@ def _interrupted_restores(app: Connection) -> Iterator[Unfinished]:
     Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So `resume` is only
     suggested once the hosts confirm the state.
     """
-    known = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
-    restored = max((run.started for run in known if run.plan.kind == "restore" and run.last == "ended"), default=0.0)
-    for run in known:
-        began = any(step.action == _STOPPING[run.plan.kind] and step.id in run.history for step in run.plan.steps())
-        if began and not run.ended and run.started > restored and not journal.locked(runs.directory(run.run)):
+    restores = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
+    last_restored_at = max(
+        (run.started for run in restores if run.plan.kind == "restore" and run.last == "ended"), default=0.0
+    )
+    for run in restores:
+        stopped_components = any(
+            step.action == _STOPPING[run.plan.kind] and step.id in run.history for step in run.plan.steps()
+        )
+        if (
+            stopped_components
+            and not run.ended
+            and run.started > last_restored_at
+            and not journal.locked(runs.directory(run.run))
+        ):
             check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
             yield replace(facts.restoring(run.run), remedies=(check,))
 

@@ -20,20 +20,20 @@ def wait_until_clear(read: Callable[[], StatusReport], clock: Clock, sink: Sink,
     An unreachable API server is waited for as well. An event is emitted whenever the reason for waiting changes.
     Permanent errors are raised immediately, and temporary ones after the timeout.
     """
-    end = clock.now() + timeout_s
-    before = ""
+    deadline = clock.now() + timeout_s
+    previous_reason = ""
     while True:
         try:
             status = read()
         except OrchestratorError as err:
-            if not err.retryable or clock.now() >= end:
+            if not err.retryable or clock.now() >= deadline:
                 raise
-            why = str(err)
+            reason = str(err)
         else:
-            why = attention.summary(status.seen)
-            if not why or clock.now() >= end:
+            reason = attention.summary(status.overview)
+            if not reason or clock.now() >= deadline:
                 return status
-        if why != before:
-            sink.emit(Event("status.waiting", {"why": why}))
-            before = why
-        clock.sleep(min(PAUSE_S, max(0.0, end - clock.now())))
+        if reason != previous_reason:
+            sink.emit(Event("status.waiting", {"why": reason}))
+            previous_reason = reason
+        clock.sleep(min(PAUSE_S, max(0.0, deadline - clock.now())))

@@ -48,6 +48,9 @@ def uncordon(
         moving = [name for name in names if moving_pods(app.reader, name)]
     except ApiForbidden:  # `status` lists these pods
         moving = []
-    excluded = {name: found.run for name in names if (found := app.reader.node(name).exclusion)}
+    excluded = {}  # node -> the run that took it out of load balancers
+    for name in names:
+        if exclusion := app.reader.node(name).exclusion:
+            excluded[name] = exclusion.run
     plan = planners.uncordon(names, owner=app.owner, force_owner=force_owner, moving=moving, excluded=excluded)
     perform.carry_out(app, plan, common.output, "uncordoned")

@@ -12,5 +12,6 @@ def unmanaged_pods(app: Connection, nodes: Sequence[str]) -> UnmanagedResult:
     """Find the pods on `nodes`, or on all nodes, that no controller would replace."""
     reader = app.read_only
     pods = tuple(p for n in nodes for p in reader.pods_on(n).pods) if nodes else reader.pods()
-    budgets, workloads = reader.budgets(), reader.workloads()
+    budgets = reader.budgets()
+    workloads = reader.workloads()
     return UnmanagedResult(tuple(nodes), len(pods), unmanaged(pods, workloads, budgets, now=app.clock.wall()))

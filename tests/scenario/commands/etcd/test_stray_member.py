@@ -123,7 +123,7 @@ def test_restore_suggests_a_replacement_and_does_not_keep_the_stray_for_its_undo
 
 def test_status_asks_the_hosts_which_cluster_they_serve(cluster):
     pods = [statuses.etcd(node=name) for name in NODES]
-    seen = statuses.status([statuses.node(name) for name in NODES], pods).seen
+    seen = statuses.status([statuses.node(name) for name in NODES], pods).overview
     app = SimpleNamespace(read_only=cluster.site.reader())
     assert with_strays(app, seen, NODES) == seen
 

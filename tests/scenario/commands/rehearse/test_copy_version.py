@@ -23,7 +23,7 @@ def upgrades_for(*versions):
     nodes = [ProductionNode(f"cp-{n}", version, {CONTROL_PLANE: ""}) for n, version in enumerate(versions)]
     known, cluster = Production("prod", [*nodes, ProductionNode("w-1", "1.36.3")]), NodesOfImage()
     copy = ClusterCopy(cluster, None, known, copy_plan.plan(known, "copy", 5), FakeClock())
-    copy.match_versions(copy.other_versions())
+    copy.match_versions(copy.mismatched_versions())
     return cluster.upgrades
 
 

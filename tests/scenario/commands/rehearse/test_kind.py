@@ -45,10 +45,10 @@ def test_host_limits_are_reported_before_kind_starts(cluster, tmp_path, limit, n
     if version == 2:
         (tmp_path / "cgroup" / "cgroup.controllers").touch()
 
-    found = cluster.shortcomings(nodes, tmp_path / "limit", tmp_path / "cgroup")
+    found = cluster.host_problems(nodes, tmp_path / "limit", tmp_path / "cgroup")
 
     assert [word for word in ("sysctl", "cgroup v1") for line in found if word in line] == lacks
-    assert cluster.shortcomings(nodes, tmp_path / "no", tmp_path / "linux") == []
+    assert cluster.host_problems(nodes, tmp_path / "no", tmp_path / "linux") == []
 
 
 def test_registry_error_is_quoted_and_suggests_a_mirror(cluster):

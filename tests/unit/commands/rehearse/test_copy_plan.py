@@ -1,6 +1,6 @@
 """Which nodes and applications a copy has."""
 
-from orchestrator.commands.rehearse.copy_plan import PODS_OF_A_NODE, plan
+from orchestrator.commands.rehearse.copy_plan import MAX_PODS_PER_NODE, plan
 from orchestrator.commands.rehearse.production import CONTROL_PLANE, Production, ProductionNode
 
 
@@ -54,7 +54,7 @@ def test_a_copy_begins_with_the_oldest_version_of_a_control_plane():
 
 
 def test_workloads_with_pdbs_come_first_if_there_is_no_room_for_all():
-    guarded = application("guarded", PODS_OF_A_NODE)
+    guarded = application("guarded", MAX_PODS_PER_NODE)
     other, everywhere = application("other", namespace="blog"), application("logs", kind="DaemonSet", namespace="logs")
     known = Production(
         "prod", [*planes(1), *workers(1)], applications=[other, guarded, everywhere],

@@ -123,3 +123,12 @@ def test_saved_cluster_with_an_incomplete_object_is_invalid(key):
 def test_version_of_a_manifest_is_its_image_tag():
     assert production.manifest_version("    image: mirror:5000/kube-apiserver:v1.36.1\n") == "1.36.1"
     assert production.manifest_version("    image: kube-apiserver\n") == ""
+
+
+def test_a_workload_without_an_empty_dir_gets_no_volumes():
+    template = {"metadata": {}, "spec": {"volumes": [{"name": "keys", "secret": {}}]}}
+    item = {"metadata": {"namespace": "shop", "name": "web"}, "spec": {"template": template}}
+
+    workload = production.application("Deployment", item)
+
+    assert workload["spec"]["template"]["spec"] == {}

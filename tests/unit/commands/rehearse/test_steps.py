@@ -7,8 +7,8 @@ from typer.main import get_command
 
 from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.main import app
-from orchestrator.commands.rehearse.cli import spelled_out
-from orchestrator.commands.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, rehearsed
+from orchestrator.commands.rehearse.cli import with_canonical_flags
+from orchestrator.commands.rehearse.steps import DESTINATIONS, ENTRY_POINTS, LEFT_OUT, steps_for_copy
 from orchestrator.maintenance.playbooks.commands import NOT_STEPS, words_of
 from orchestrator.maintenance.playbooks.file import parse
 
@@ -19,8 +19,10 @@ def steps_of(text, **names):
     playbook, mistakes = parse(text, {})
     assert not mistakes
     assert not [mistake for task in playbook.tasks if not task.shell for mistake in words_of(task, ROOT)[1]]
-    tasks = [task if task.shell else spelled_out(ROOT, task, words_of(task, ROOT)[0]) for task in playbook.tasks]
-    return rehearsed(tasks, lambda name: option_names(find_command(ROOT, name.split())[0]), names, "/copy")
+    tasks = [
+        task if task.shell else with_canonical_flags(ROOT, task, words_of(task, ROOT)[0]) for task in playbook.tasks
+    ]
+    return steps_for_copy(tasks, lambda name: option_names(find_command(ROOT, name.split())[0]), names, "/copy")
 
 
 def test_backups_go_to_the_copys_directory_even_without_a_destination_flag():

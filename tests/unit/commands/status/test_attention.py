@@ -50,7 +50,7 @@ CASES = {
 def test_findings_match_the_attention_section(cluster, expected):
     text = output.status(cluster, everything=True)
 
-    found = findings(cluster.seen)
+    found = findings(cluster.overview)
 
     section = text.partition("\nATTENTION\n")[2].partition("\n\n")[0].splitlines()
     items = [line for line in section if line.startswith("  ") and line[2] != " "]
@@ -59,13 +59,13 @@ def test_findings_match_the_attention_section(cluster, expected):
 
 
 def test_every_kind_is_counted_even_without_a_finding():
-    assert findings(status().seen) == dict.fromkeys(FindingKind, ())
+    assert findings(status().overview) == dict.fromkeys(FindingKind, ())
 
 
 def test_the_summary_is_one_line_with_a_few_names():
     cluster = status([node(), CORDONED], [pod(f"web-{number}", ready=False) for number in range(1, 6)])
 
-    text = summary(cluster.seen)
+    text = summary(cluster.overview)
 
     assert text.count(";") == 1
     assert "(n2)" in text
@@ -73,7 +73,7 @@ def test_the_summary_is_one_line_with_a_few_names():
 
 
 def test_a_healthy_cluster_has_no_summary():
-    assert summary(status([node()], [pod()]).seen) == ""
+    assert summary(status([node()], [pod()]).overview) == ""
 
 
 def test_a_pending_reboot_is_a_hint_and_not_a_finding():
@@ -84,7 +84,7 @@ def test_a_pending_reboot_is_a_hint_and_not_a_finding():
     )
     cluster = status([node("n1"), node("n2"), node("n3")], reboots={"n1": due, "n2": done, "n3": unknown})
 
-    assert (hint(cluster).endswith("(n1)"), summary(cluster.seen)) == (True, "")
+    assert (hint(cluster).endswith("(n1)"), summary(cluster.overview)) == (True, "")
     assert hint(status([node()])) == ""
 
 

@@ -25,7 +25,7 @@ def member(name="db-0", *, kind="StatefulSet", age_s=9000, **fields):
 
 
 def found(cluster):
-    return {kind: names for kind, names in findings(cluster.seen).items() if names}
+    return {kind: names for kind, names in findings(cluster.overview).items() if names}
 
 
 def attention(cluster):
@@ -57,7 +57,7 @@ def test_a_pdb_is_not_blamed_for_pods_that_are_missing():
     needs = replace(needs, healthy=1, needed=1, expected=1, rule="minAvailable: 1")
     cluster = status([node()], [member()], [needs], workloads=[workload(failure=WEBHOOK, pods=1)])
 
-    [blocking_budgets] = cluster.seen.blocking_budgets
+    [blocking_budgets] = cluster.overview.blocking_budgets
 
     assert not blocking_budgets.never
     assert "missing" in blocking_budgets.why

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.commands.status.overview import EtcdHealth, Overlap, Why, overview
+from orchestrator.commands.status.overview import EtcdHealth, Overlap, PlacementReason, overview
 from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, OwnerRef, Pod, Taint, Toleration, Workload
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.versions import Skew
@@ -242,17 +242,17 @@ def test_pods_on_a_control_plane_are_there_for_a_reason():
     (state,) = look([node(roles=("control-plane",), taints=(CONTROL_PLANE, UNSCHEDULABLE))], pods).nodes
 
     assert [(p.why, p.pods) for p in state.placements] == [
-        (Why.STATIC, ("kube-system/etcd-n1",)),
-        (Why.DAEMON_SET, ("shop/agent-1",)),
-        (Why.TOLERATES, ("shop/dns-1",)),
-        (Why.DESPITE, ("shop/web-1",)),
+        (PlacementReason.STATIC, ("kube-system/etcd-n1",)),
+        (PlacementReason.DAEMON_SET, ("shop/agent-1",)),
+        (PlacementReason.TOLERATES, ("shop/dns-1",)),
+        (PlacementReason.DESPITE, ("shop/web-1",)),
     ]
 
 
 def test_a_control_plane_without_a_taint_takes_anything():
     (state,) = look([node(roles=("control-plane",))], [pod(), static()]).nodes
 
-    assert [p.why for p in state.placements] == [Why.STATIC, Why.NO_TAINT]
+    assert [p.why for p in state.placements] == [PlacementReason.STATIC, PlacementReason.NO_TAINT]
 
 
 def test_only_control_plane_nodes_have_placements():

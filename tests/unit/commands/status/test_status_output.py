@@ -73,7 +73,7 @@ def etcd(on, *, ready=True):
 def status(nodes=(), pods=(), budgets=(), workloads=(), *, version="v1.36.3", answers=None, **reached):
     seen = overview(nodes, pods, budgets, workloads, server_version=version, etcd_answers=answers)
     known = {"server_expires": None, "credentials": Credentials("none", None), "context": "prod"}
-    return StatusReport(server="https://10.0.0.1:6443", at=NOW, seen=seen, **{**known, **reached})
+    return StatusReport(server="https://10.0.0.1:6443", at=NOW, overview=seen, **{**known, **reached})
 
 
 def shown(found, **options):
@@ -274,14 +274,14 @@ def test_a_node_without_facts_has_placeholders():
 
 
 def test_long_sections_show_notable_rows_first_and_count_the_rest():
-    cluster = status([node(f"w{i:03}") for i in range(tables.ROWS + 5)] + [node("z-sick", ready=False)])
+    cluster = status([node(f"w{i:03}") for i in range(tables.VERBOSE_ROWS + 5)] + [node("z-sick", ready=False)])
 
     brief, verbose, full = (shown(cluster, **options) for options in ({}, {"verbose": True}, {"everything": True}))
 
     assert "z-sick" in brief.partition("\nNODES\n")[2].splitlines()[1]
     assert len(brief.splitlines()) <= ROWS
     assert "6 more" in section(verbose, "NODES")
-    assert f"w{tables.ROWS + 4:03}" in section(full, "NODES")
+    assert f"w{tables.VERBOSE_ROWS + 4:03}" in section(full, "NODES")
     assert "EMPTY NODES" in full
 
 

@@ -52,7 +52,7 @@ def test_each_change_of_what_is_waited_for_is_reported_once():
 
     assert cluster.wait() is CLEAR
     assert cluster.read_at == [0.0, 5.0, 10.0, 15.0, 20.0]
-    assert cluster.lines() == [summary(CORDONED.seen), summary(SICK.seen)]
+    assert cluster.lines() == [summary(CORDONED.overview), summary(SICK.overview)]
 
 
 def test_when_time_is_up_the_last_reading_is_the_result():
@@ -80,7 +80,7 @@ def test_an_unreachable_api_server_is_waited_for():
     cluster = Cluster(CORDONED, UNREACHABLE, UNREACHABLE, CLEAR)
 
     assert cluster.wait() is CLEAR
-    assert cluster.lines() == [summary(CORDONED.seen), str(UNREACHABLE)]
+    assert cluster.lines() == [summary(CORDONED.overview), str(UNREACHABLE)]
 
 
 def test_an_api_server_that_is_unreachable_at_the_timeout_is_an_error():
