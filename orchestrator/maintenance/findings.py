@@ -47,24 +47,26 @@ class Finding:
     flags: tuple[str, ...] = ()  # those that override it, if `--accept` does not
 
 
-def worst_first(found: Iterable[Finding]) -> tuple[Finding, ...]:
+def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """Remove duplicates, and sort by severity, then by node. Cluster-wide findings come before those of nodes."""
-    order, unique = list(Severity), dict.fromkeys(found)
+    order = list(Severity)
+    unique = dict.fromkeys(findings)
     return tuple(sorted(unique, key=lambda f: (order.index(f.severity), f.where != CLUSTER, f.where, f.check, f.text)))
 
 
 def unaccepted(findings: Iterable[Finding], accepted: Collection[str]) -> tuple[Finding, ...]:
     """Return the findings that block the run. `accepted` contains check names."""
     return tuple(
-        f
-        for f in findings
-        if f.severity is Severity.FORBIDDEN or (f.severity is Severity.ERROR and f.check not in accepted)
+        finding
+        for finding in findings
+        if finding.severity is Severity.FORBIDDEN
+        or (finding.severity is Severity.ERROR and finding.check not in accepted)
     )
 
 
 def finding_list(findings: Iterable[Finding], accepted: Collection[str]) -> list[UpgradeFinding]:
     """Return findings for a JSON document."""
-    return [build(UpgradeFinding, f, accepted=f.check in accepted) for f in findings]
+    return [build(UpgradeFinding, finding, accepted=finding.check in accepted) for finding in findings]
 
 
 def is_accepted(finding: Finding, accepted: Collection[str]) -> bool:
@@ -123,7 +125,10 @@ def accept_flags(unaccepted: Sequence[Finding]) -> tuple[str, ...]:
     """Return the flags that would let the run start; () if a finding cannot be accepted."""
     if any(finding.severity is not Severity.ERROR and not finding.flags for finding in unaccepted):
         return ()
-    return tuple(dict.fromkeys(flag for finding in unaccepted for flag in finding.flags or [_accept_flag(finding)]))
+    flags: list[str] = []
+    for finding in unaccepted:
+        flags += finding.flags or [_accept_flag(finding)]
+    return tuple(dict.fromkeys(flags))
 
 
 def _accept_flag(finding: Finding) -> str:

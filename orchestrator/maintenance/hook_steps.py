@@ -60,7 +60,7 @@ def _steps(build: PlanBuilder, node: str, when: str, hook: HookCommand | None) -
 def hook_names(plan: Plan) -> list[str]:
     """Return the hooks of a plan, without their commands, which may contain secrets."""
     on_node = {_when(step): step.params.on_node for step in plan.steps_of(RunHook.Params)}
-    return [f"{when}-node (on the node)" if there else f"{when}-node" for when, there in on_node.items()]
+    return [f"{when}-node (on the node)" if is_remote else f"{when}-node" for when, is_remote in on_node.items()]
 
 
 def hooks_overlap(plan: Plan) -> bool:
@@ -68,8 +68,14 @@ def hooks_overlap(plan: Plan) -> bool:
     hooks = list(plan.steps_of(RunHook.Params))
     if not any(_when(step) == "before" for step in hooks):
         return False
-    shared = {s.id for s in hooks if _when(s) == "after" and "ORCHESTRATOR_NODE" not in " ".join(s.params.argv)}
-    return any(sum(step.id in shared for lane in wave.lanes for step in lane.steps) > 1 for wave in plan.waves)
+    after_hooks = [step for step in hooks if _when(step) == "after"]
+    # A hook that does not use the node's name is assumed to affect the whole cluster.
+    cluster_wide = {step.id for step in after_hooks if "ORCHESTRATOR_NODE" not in " ".join(step.params.argv)}
+    for wave in plan.waves:
+        step_ids = {step.id for lane in wave.lanes for step in lane.steps}
+        if len(step_ids & cluster_wide) > 1:
+            return True
+    return False
 
 
 def _when(step: Step[Any]) -> str:
@@ -101,13 +107,13 @@ class RunHook(RunOnce):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
         run.guard()
         params = step.params
-        in_run = ["env", f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run}"]
+        env_prefix = ["env", f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run}"]
         if params.on_node:
             host = writer.host(step.node)
             argv = with_variables(params.argv) if params.variables else params.argv
-            done = host.run([*in_run, *argv], timeout_s=params.run_timeout_s, stdin=exports(params.variables))
+            result = host.run([*env_prefix, *argv], timeout_s=params.run_timeout_s, stdin=exports(params.variables))
         else:
             with local_environment(writer.chosen_context(), dict(params.variables)) as env:
                 host = writer.this_machine(env)
-                done = host.run([*in_run, *params.argv], timeout_s=params.run_timeout_s, sudo=False)
-        check_result(host, done, remedy="fix the hook, then resume the run")
+                result = host.run([*env_prefix, *params.argv], timeout_s=params.run_timeout_s, sudo=False)
+        check_result(host, result, remedy="fix the hook, then resume the run")

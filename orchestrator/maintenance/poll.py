@@ -7,7 +7,10 @@ from collections.abc import Callable
 from orchestrator.engine.actions import StepContext
 
 #: The pause between two checks grows from the first value to the second, so short waits end promptly.
-FIRST_PAUSE_S, PAUSE_S = 0.25, 2.0
+FIRST_PAUSE_S = 0.25
+PAUSE_S = 2.0
+#: Between these limits, the pause is the time waited so far, divided by this.
+_BACKOFF_DIVISOR = 20
 
 
 def poll_until_clear(run: StepContext, check: Callable[[], str], timeout_s: float) -> str:
@@ -17,5 +20,6 @@ def poll_until_clear(run: StepContext, check: Callable[[], str], timeout_s: floa
     while (problem := check()) and run.clock.now() < end:
         run.waiting()
         run.emit("gate.waiting", why=problem)
-        run.clock.sleep(min(PAUSE_S, max(FIRST_PAUSE_S, (run.clock.now() - began) / 20)))
+        waited_s = run.clock.now() - began
+        run.clock.sleep(min(PAUSE_S, max(FIRST_PAUSE_S, waited_s / _BACKOFF_DIVISOR)))
     return problem

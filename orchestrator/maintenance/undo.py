@@ -14,7 +14,9 @@ from orchestrator.features import Run, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
 from orchestrator.maintenance.probe.cleanup_steps import remove_probes
 
-_CORDON, _RETURN, _BASELINE = "node.cordon", "node.return", "cluster.baseline"
+_CORDON = "node.cordon"
+_RETURN = "node.return"
+_BASELINE = "cluster.baseline"
 #: The step with which a playbook undoes the run of its current command.
 _UNDO_COMMAND = "playbook.release"
 
@@ -42,12 +44,14 @@ def undo_or_abandon(run: str, plan: Plan, history: History) -> Plan:
     except Refused:
         if not kind.maintenance:
             raise
-    return _plan_with(Run().undo, run, plan, history)
+    return _plan_with(Run().undo, run, plan, history)  # the default undo, which uncordons the nodes
 
 
 def _plan_with(planner: str, run: str, plan: Plan, history: History) -> Plan:
-    undone: Plan = load(planner)(run, plan, history)
-    return replace(undone, waves=(*undone.waves, *hold_again(run, plan, history), *remove_probes(run, plan, history)))
+    undo_plan: Plan = load(planner)(run, plan, history)
+    return replace(
+        undo_plan, waves=(*undo_plan.waves, *hold_again(run, plan, history), *remove_probes(run, plan, history))
+    )
 
 
 def undoes_everything(kind: str, undo_plan: Plan) -> bool:
@@ -67,20 +71,20 @@ def has_begun_work(run: Contents) -> bool:
 def would_undo(run: str) -> bool:
     """Return whether undoing a run would change anything, according to its journal."""
     try:
-        known = journal.read(runs.directory(run))
+        contents = journal.read(runs.directory(run))
     except OrchestratorError:
         return bool(run_kind(runs.kind_of(run)).undo)
     try:
-        undo_plan = undo(run, known.plan, known.history)
+        undo_plan = undo(run, contents.plan, contents.history)
     except OrchestratorError:
         return False
     except KeyError:  # the journal lacks a fact. That must not hide the error that is being reported
         return True
     if any(step.action == _UNDO_COMMAND for step in undo_plan.steps()):
-        return any(would_undo(each.id) for each in runs.listing() if each.playbook == run and each.open)
+        return any(would_undo(child.id) for child in runs.listing() if child.playbook == run and child.open)
     changed = {step.node for step in undo_plan.steps()}
-    if run_kind(known.plan.kind).keeps_versions:
-        changed -= {node for node, cordoned in _cordons(known).items() if not cordoned}
+    if run_kind(contents.plan.kind).keeps_versions:
+        changed -= {node for node, cordoned in _cordons(contents).items() if not cordoned}
     return bool(changed)
 
 
@@ -89,20 +93,22 @@ def would_stay_open(run: str) -> bool:
 
     Raise Refused if the run is past the point at which it can be undone or abandoned.
     """
-    known = journal.read(runs.directory(run))
-    if not has_begun_work(known) or would_undo(run):
+    contents = journal.read(runs.directory(run))
+    if not has_begun_work(contents) or would_undo(run):
         return False
-    if not run_kind(known.plan.kind).undo:
+    if not run_kind(contents.plan.kind).undo:
         return True
-    return not undoes_everything(known.plan.kind, undo(run, known.plan, known.history))
+    return not undoes_everything(contents.plan.kind, undo(run, contents.plan, contents.history))
 
 
 def _cordons(run: Contents) -> dict[str, bool]:
     """Return each node that the run began to cordon, and whether the run has left it cordoned."""
-    last = {
-        step.node: step for step in run.plan.steps() if step.id in run.history and step.action in (_CORDON, _RETURN)
-    }
-    return {node: step.action == _CORDON or step.id not in run.done for node, step in last.items()}
+    is_cordoned = {}
+    for step in run.plan.steps():
+        if step.id in run.history and step.action in (_CORDON, _RETURN):
+            has_returned = step.action == _RETURN and step.id in run.done
+            is_cordoned[step.node] = not has_returned
+    return is_cordoned
 
 
 def next_commands(run: str) -> list[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""Judge the alerts of an Alertmanager. Pure.
+"""Evaluate a health check against the alerts of an Alertmanager. Pure.
 
 Source: Alertmanager, `api/v2/openapi.yaml`. An alert that is silenced or inhibited has the state `suppressed`, and one
 that is still pending in Prometheus is not listed.
@@ -19,7 +19,8 @@ from orchestrator.maintenance.custom_checks.matchers import Matcher, parse_match
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.text import elapsed
 
-ALERTS, STATUS = "/api/v2/alerts", "/api/v2/status"
+ALERTS = "/api/v2/alerts"
+STATUS = "/api/v2/status"
 #: Source: kube-prometheus: Watchdog always fires and InfoInhibitor often does. Both have this severity.
 DEFAULT_MATCHERS = ('severity!="none"',)
 #: Alertmanager keeps alerts only in memory, so after a restart it lacks them until Prometheus sends them again.
@@ -66,11 +67,13 @@ class _Status(msgspec.Struct):
 
 def proxied_service(address: str) -> ProxiedService | None:
     """Parse `NAMESPACE/[https:]SERVICE:PORT[/PREFIX]`; None if the address has another form."""
-    found = _SERVICE.fullmatch(address)
-    return found and ProxiedService(found["namespace"], found["service"], (found["prefix"] or "").rstrip("/"))
+    match = _SERVICE.fullmatch(address)
+    if match is None:
+        return None
+    return ProxiedService(match["namespace"], match["service"], (match["prefix"] or "").rstrip("/"))
 
 
-def judge(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResult:
+def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResult:
     """Return the firing alerts that the check's matchers select."""
     try:
         alerts = decoder(list[_Alert]).decode(listed.body)
@@ -79,18 +82,18 @@ def judge(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResu
         return CheckResult(check, error=f"{check.alertmanager} does not respond like an Alertmanager")
     matchers = [parse_matcher(text) for text in check.matchers or DEFAULT_MATCHERS]
     firing = (alert for alert in alerts if alert.status.state != "suppressed")
-    selected = [alert for alert in firing if _counts(alert, matchers)]
+    selected = [alert for alert in firing if _is_selected(alert, matchers)]
     subjects = {alert.fingerprint: _subject(alert) if check.by_subject else alert.fingerprint for alert in selected}
     problems = {subjects[alert.fingerprint]: f"{_describe(alert)} is firing" for alert in selected}
-    is_new = status.at - started.timestamp() < REFILL_S
-    incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if is_new else ""
+    just_started = status.at - started.timestamp() < REFILL_S
+    incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if just_started else ""
     has_watchdog = any(alert.labels.get("alertname") == WATCHDOG for alert in alerts)
-    if check.needs_watchdog and not has_watchdog and not is_new:
+    if check.needs_watchdog and not has_watchdog and not just_started:
         problems[f"no {WATCHDOG}"] = NO_WATCHDOG
     return CheckResult(check, problems, incomplete=incomplete, fingerprints=subjects, has_watchdog=has_watchdog)
 
 
-def _counts(alert: _Alert, matchers: Sequence[Matcher]) -> bool:
+def _is_selected(alert: _Alert, matchers: Sequence[Matcher]) -> bool:
     name = alert.labels.get("alertname", "")
     if name in _UNAVOIDABLE and not any(name in matcher.pattern.pattern for matcher in matchers):
         return False

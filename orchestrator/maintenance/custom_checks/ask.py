@@ -40,11 +40,13 @@ def first_results(
 
     A check that refers to something that does not exist gets an error. It could never pass, or never fail.
     """
-    groups, types = cache(source.api_groups), cache(source.resource_types)
-    located, failed = [], []
+    groups = cache(source.api_groups)
+    types = cache(source.resource_types)
+    runnable = []
+    failed = []
     for check in checks:
         if not check.objects:
-            located.append(check)
+            runnable.append(check)
             continue
         kind, _ = objects.kind_and_name(check)
         try:
@@ -56,27 +58,31 @@ def first_results(
                     why = f"the cluster has no resource type `{kind}`: did you mean `{meant}`?"
                     failed.append(CheckResult(check, error=why))
                 continue
-            found = objects.find_type(kind, types())
+            resource = objects.find_type(kind, types())
         except ValueError as err:
             failed.append(CheckResult(check, error=str(err), mistaken=True))
         except OrchestratorError as err:
             failed.append(CheckResult(check, error=str(err)))
         else:
-            located.append(msgspec.structs.replace(check, path=found.path(check.namespace if found.namespaced else "")))
-    return [*run_all(located, _FirstRound(source, types, wall()).ask).values(), *failed]
+            namespace = check.namespace if resource.namespaced else ""
+            runnable.append(msgspec.structs.replace(check, path=resource.path(namespace)))
+    return [*run_all(runnable, _FirstRound(source, types, wall()).ask).values(), *failed]
 
 
 class _FirstRound:
     """Runs checks, and verifies what the user's own checks refer to. A schema is read once, and only if needed."""
 
     def __init__(self, source: CheckSource, types: Callable[[], Sequence[ResourceType]], now: float) -> None:
-        self._source, self._types, self._now = source, types, now
+        self._source = source
+        self._types = types
+        self._now = now
         self._documents: dict[str, OpenApiDocument] = {}
-        self._reading = threading.Lock()
+        self._documents_lock = threading.Lock()
 
     def ask(self, check: HealthCheck) -> CheckResult:
-        result = _ask(self._source, self._now, check, None if check.source == BUILT_IN else self._find_mistake)
-        if check.command and _KUBECTL_ERROR.search(why := result.problems.get("", "")):
+        result = _run_check(self._source, self._now, check, None if check.source == BUILT_IN else self._find_mistake)
+        why = result.problems.get("", "")  # the problem of a command has no subject
+        if check.command and _KUBECTL_ERROR.search(why):
             return CheckResult(check, error=why)
         return result
 
@@ -96,7 +102,7 @@ class _FirstRound:
 
     def _schema(self, resource: ResourceType) -> KindSchema:
         version = resource.api_version
-        with self._reading:
+        with self._documents_lock:
             if version not in self._documents:
                 try:
                     self._documents[version] = self._source.openapi(version)
@@ -107,10 +113,10 @@ class _FirstRound:
 
 def ask_all(source: CheckSource, checks: Sequence[HealthCheck], now: float | None = None) -> list[CheckResult]:
     """Run checks at the same time. With `now`, also check the age of Ceph's status."""
-    return list(run_all(checks, partial(_ask, source, now)).values())
+    return list(run_all(checks, partial(_run_check, source, now)).values())
 
 
-def _ask(
+def _run_check(
     source: CheckSource,
     now: float | None,
     check: HealthCheck,
@@ -122,11 +128,11 @@ def _ask(
             manifests = source.manifests(check.path, selector=check.selector, name=name)
             if find_mistake and (why := find_mistake(check, manifests)):
                 return CheckResult(check, error=why)
-            return objects.judge(check, manifests, now)
+            return objects.evaluate(check, manifests, now)
         if check.alertmanager:
             # The alerts come first: if Alertmanager restarts in between, its status says so.
             listed = _read_alertmanager(source, check, alerts.ALERTS)
-            return alerts.judge(check, listed, _read_alertmanager(source, check, alerts.STATUS))
+            return alerts.evaluate(check, listed, _read_alertmanager(source, check, alerts.STATUS))
         return _run_command(source, check)
     except OrchestratorError as err:
         return CheckResult(check, error=str(err))
@@ -139,10 +145,10 @@ def _read_alertmanager(source: CheckSource, check: HealthCheck, path: str) -> We
 
 
 def _run_command(source: CheckSource, check: HealthCheck) -> CheckResult:
-    done = source.run_check(check.command, check.directory)
-    if done.rc == 0:
+    result = source.run_check(check.command, check.directory)
+    if result.rc == 0:
         return CheckResult(check)
-    output = (done.stderr.strip() or done.stdout.strip()).decode(errors="replace")
+    output = (result.stderr.strip() or result.stdout.strip()).decode(errors="replace")
     last_line = printable_line(output.rpartition("\n")[2])[:_MAX_CHARACTERS]
-    why = f"the command exited with code {done.rc}" + (f": {last_line}" if last_line else "")
-    return CheckResult(check, {"": why}) if done.rc == UNHEALTHY else CheckResult(check, error=why)
+    why = f"the command exited with code {result.rc}" + (f": {last_line}" if last_line else "")
+    return CheckResult(check, {"": why}) if result.rc == UNHEALTHY else CheckResult(check, error=why)

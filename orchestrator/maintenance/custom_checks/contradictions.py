@@ -23,27 +23,31 @@ def contradictions(check: HealthCheck) -> Iterator[tuple[str, str]]:
     if wanted == {wait_for.CREATE} and check.optional:
         yield "optional", "with `for: create`, the check could never fail"
     for key, texts in (("for", check.wait_for), ("unless", check.unless)):
-        if subject := _with_two_values(wait_for.requirements(texts)):
+        if subject := _contradicted_subject(wait_for.requirements(texts)):
             yield key, f"all items must hold at once, but they need different values of {subject}"
 
 
 def _contradicted_key(selector: str) -> str:
+    """Return a label for which no value meets the whole selector, as in `app=a,app=b`; "" if there is none."""
     requirements = parse_selector("selector", selector).expressions
-    for each in requirements:
-        related = [other for other in requirements if other.key == each.key]
-        possible = (all(other.holds({each.key: value}) for other in related) for value in each.values)
-        if each.operator == "In" and not any(possible):
-            return each.key
+    for requirement in requirements:
+        related = [other for other in requirements if other.key == requirement.key]
+        possible = (all(other.holds({requirement.key: value}) for other in related) for value in requirement.values)
+        if requirement.operator == "In" and not any(possible):
+            return requirement.key
     return ""
 
 
-def _with_two_values(requirements: Iterable[wait_for.Requirement]) -> str:
-    first: dict[str, str] = {}
-    for each in requirements:
-        if isinstance(each, wait_for.StatusCondition):
-            subject, value = f"the condition `{each.name.casefold()}`", each.status.casefold()
+def _contradicted_subject(requirements: Iterable[wait_for.Requirement]) -> str:
+    """Return a condition or field that is required to have two different values; "" if there is none."""
+    first_values: dict[str, str] = {}
+    for requirement in requirements:
+        if isinstance(requirement, wait_for.StatusCondition):
+            subject = f"the condition `{requirement.name.casefold()}`"
+            value = requirement.status.casefold()
         else:
-            subject, value = each.path.text, each.value or ""
-        if value and first.setdefault(subject, value) != value:
+            subject = requirement.path.text
+            value = requirement.value or ""
+        if value and first_values.setdefault(subject, value) != value:
             return subject
     return ""

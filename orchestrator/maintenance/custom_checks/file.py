@@ -26,7 +26,7 @@ KINDS = ("objects", "alertmanager", "command")
 #: A longer list is surely a mistake.
 MAX_CHECKS = 100
 MAX_ITEMS = 500
-LONGEST_NAME = 63
+MAX_NAME_LENGTH = 63
 
 
 def _matching(pattern: str, form: str) -> Callable[[str], object]:
@@ -44,19 +44,23 @@ def _check_requirement(text: str) -> None:
 
 def _check_condition(text: str) -> None:
     """Also reject what kubectl would read as part of a name or a value, and then wait for in vain."""
-    found = wait_for.parse(text)
+    condition = wait_for.parse(text)
     if re.search(f"=\\s*[{matchers.TYPOGRAPHIC_QUOTES}]", text):
         raise ValueError(f"`{text}` has typographic quotes: remove them")
-    if isinstance(found, wait_for.StatusCondition):
-        if not found.name or not found.status or re.search(r"""[!<>=,|&'"]""", found.name + found.status):
+    if isinstance(condition, wait_for.StatusCondition):
+        if (
+            not condition.name
+            or not condition.status
+            or re.search(r"""[!<>=,|&'"]""", condition.name + condition.status)
+        ):
             raise ValueError(f"`{text}` must be one condition, such as `condition=Ready` or `condition=Ready=False`")
-    elif found.path.text.endswith(("!", "<", ">")):
+    elif condition.path.text.endswith(("!", "<", ">")):
         raise ValueError(f"`{text}` can only compare with `=`")
 
 
 def _check_name(text: str) -> None:
-    if len(text) > LONGEST_NAME:
-        raise ValueError(f"it has {len(text)} characters, but the limit is {LONGEST_NAME}")
+    if len(text) > MAX_NAME_LENGTH:
+        raise ValueError(f"it has {len(text)} characters, but the limit is {MAX_NAME_LENGTH}")
     for character in re.findall(r"[^\w .-]", text):
         if not unicodedata.category(character).startswith("M"):  # accents, and the vowels of many scripts
             raise ValueError(f"`{text}` contains {character!r}: use letters, digits, spaces, `.`, `_` and `-`")
@@ -86,35 +90,89 @@ class CheckKey(NamedTuple):
 
 KEYS: Mapping[str, CheckKey] = {
     "name": CheckKey(
-        "name", "text", "", "A name for messages.", _check_name, lambda text: unicodedata.normalize("NFC", text),
+        field="name",
+        type="text",
+        kind="",
+        about="A name for messages.",
+        check=_check_name,
+        normalize=lambda text: unicodedata.normalize("NFC", text),
     ),
     "objects": CheckKey(
-        "objects", "text", "objects", "TYPE or TYPE/NAME.",
-        _matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
+        field="objects",
+        type="text",
+        kind="objects",
+        about="TYPE or TYPE/NAME.",
+        check=_matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
     ),
-    "namespace": CheckKey("namespace", "text", "objects", "Default: all.", _matching(r"[a-z0-9-]+", "one namespace")),
+    "namespace": CheckKey(
+        field="namespace",
+        type="text",
+        kind="objects",
+        about="Default: all.",
+        check=_matching(r"[a-z0-9-]+", "one namespace"),
+    ),
     "selector": CheckKey(
-        "selector", "text", "objects", "A label selector.", lambda text: parse_selector("selector", text),
+        field="selector",
+        type="text",
+        kind="objects",
+        about="A label selector.",
+        check=lambda text: parse_selector("selector", text),
     ),
-    "for": CheckKey("wait_for", "list", "objects", "A condition or a JSONPath. All must hold.", _check_requirement),
-    "unless": CheckKey("unless", "list", "objects", "Ignore objects for which all of these hold.", _check_condition),
-    "reasons": CheckKey("reasons", "text", "objects", "A JSONPath to the reasons why an object fails.", jsonpath.parse),
+    "for": CheckKey(
+        field="wait_for",
+        type="list",
+        kind="objects",
+        about="A condition or a JSONPath. All must hold.",
+        check=_check_requirement,
+    ),
+    "unless": CheckKey(
+        field="unless",
+        type="list",
+        kind="objects",
+        about="Ignore objects for which all of these hold.",
+        check=_check_condition,
+    ),
+    "reasons": CheckKey(
+        field="reasons",
+        type="text",
+        kind="objects",
+        about="A JSONPath to the reasons why an object fails.",
+        check=jsonpath.parse,
+    ),
     "updated": CheckKey(
-        "updated", "text", "objects", "A JSONPath to the time of the last status.", jsonpath.parse,
+        field="updated",
+        type="text",
+        kind="objects",
+        about="A JSONPath to the time of the last status.",
+        check=jsonpath.parse,
     ),
-    "optional": CheckKey("optional", "boolean", "objects", "Pass if the cluster has no such type or objects."),
+    "optional": CheckKey(
+        field="optional", type="boolean", kind="objects", about="Pass if the cluster has no such type or objects."
+    ),
     "alertmanager": CheckKey(
-        "alertmanager", "text", "alertmanager", "A URL, or NAMESPACE/SERVICE:PORT.", _check_address,
+        field="alertmanager",
+        type="text",
+        kind="alertmanager",
+        about="A URL, or NAMESPACE/SERVICE:PORT.",
+        check=_check_address,
     ),
     "matchers": CheckKey(
-        "matchers", "list", "alertmanager", "Only count alerts with these labels.", matchers.check_matcher,
-        matchers.with_double_quotes,
+        field="matchers",
+        type="list",
+        kind="alertmanager",
+        about="Only count alerts with these labels.",
+        check=matchers.check_matcher,
+        normalize=matchers.with_double_quotes,
     ),
-    "command": CheckKey("command", "text", "command", "A shell command: it exits with 0 if healthy, and 1 if not."),
-    "stable-for": CheckKey("stable_for_s", "duration", "", "How long it must pass after a node is back."),
-    "storage": CheckKey("storage", "boolean", "", "Refuse to start if it already fails."),
-    "enabled": CheckKey("enabled", "boolean", "", "With false, turn off the check of this name."),
-}  # fmt: skip
+    "command": CheckKey(
+        field="command", type="text", kind="command", about="A shell command: it exits with 0 if healthy, and 1 if not."
+    ),
+    "stable-for": CheckKey(
+        field="stable_for_s", type="duration", kind="", about="How long it must pass after a node is back."
+    ),
+    "storage": CheckKey(field="storage", type="boolean", kind="", about="Refuse to start if it already fails."),
+    "enabled": CheckKey(field="enabled", type="boolean", kind="", about="With false, turn off the check of this name."),
+}
 
 
 def as_written(node: yaml.Node) -> str:
@@ -137,13 +195,13 @@ class CheckReader:
         if not isinstance(node, yaml.SequenceNode) or len(node.value) > MAX_CHECKS:
             self._report(node, f"`health-checks` must be a list of up to {MAX_CHECKS} checks, each with `- name:`")
             return ()
-        found: dict[str, HealthCheck] = {}
+        by_name: dict[str, HealthCheck] = {}
         for item in node.value:
             if check := self._check(item):
-                if check.name in found:
+                if check.name in by_name:
                     self._report(item, f"there is already a check named `{check.name}`")
-                found[check.name] = check
-        return tuple(found.values())
+                by_name[check.name] = check
+        return tuple(by_name.values())
 
     def value(self, name: str, key: CheckKey, node: yaml.Node) -> Any:
         """Read the value of a key; None after a mistake."""

@@ -92,9 +92,13 @@ def old_problems(results: Iterable[CheckResult]) -> OldProblems:
     An alert never counts as resolved. Source: Prometheus: when a drain moves its exporter, the alert is pending again,
     and so disappears for as long as its rule's `for`.
     """
-    remaining, resolved = {}, []
-    for result in (each for each in results if not each.error and not each.incomplete):
-        name, problems = result.check.name, {**result.problems, **result.unsettled}
+    remaining = {}
+    resolved = []
+    for result in results:
+        if result.error or result.incomplete:
+            continue
+        name = result.check.name
+        problems = {**result.problems, **result.unsettled}
         for subject in result.check.known:
             if subject in problems:
                 remaining[f"{name}: {subject}"] = f"{name}: {problems[subject]}"

@@ -10,7 +10,9 @@ from orchestrator.maintenance.custom_checks.alerts import proxied_service
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
-STORAGE_DEGRADED, UNAVAILABLE, FAILING = "StorageDegraded", "HealthCheckUnavailable", "HealthCheckFailing"
+STORAGE_DEGRADED = "StorageDegraded"
+UNAVAILABLE = "HealthCheckUnavailable"
+FAILING = "HealthCheckFailing"
 BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
 #: A run that starts with one of these findings goes past a check that does not pass.
 NOT_PASSING = (FAILING, STORAGE_DEGRADED, UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN)
@@ -19,16 +21,19 @@ _POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's d
 
 
 def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
-    """Return the checks without what already fails. One that cannot be run is left out: the user has to accept that."""
-    usable = (each for each in results if not each.error)
+    """Return the checks for the run, with their current problems marked as known so that it does not wait for them.
+
+    A check that cannot be run is left out: the user has to accept that.
+    """
+    usable = (result for result in results if not result.error)
     return tuple(
         msgspec.structs.replace(
-            each.check,
-            known=(*each.problems, *each.unsettled),
-            known_numbers=tuple(each.numbers.items()),
-            needs_watchdog=each.has_watchdog,
+            result.check,
+            known=(*result.problems, *result.unsettled),
+            known_numbers=tuple(result.numbers.items()),
+            needs_watchdog=result.has_watchdog,
         )
-        for each in usable
+        for result in usable
     )
 
 

@@ -25,8 +25,10 @@ _CONDITION_TYPES = jsonpath.parse(".status.conditions[*].type")
 def unseen_fields(check: HealthCheck, manifests: Manifests) -> Iterator[wait_for.FieldValue]:
     """Yield the fields and values that no object has. Only the schema can tell whether one could."""
     optional = (wait_for.FieldValue(jsonpath.parse(text), None) for text in (check.reasons, check.updated) if text)
-    for each in (*wait_for.requirements((*check.wait_for, *check.unless)), *optional):
-        field = each if isinstance(each, wait_for.FieldValue) else wait_for.FieldValue(_CONDITION_TYPES, None)
+    for requirement in (*wait_for.requirements((*check.wait_for, *check.unless)), *optional):
+        field = (
+            requirement if isinstance(requirement, wait_for.FieldValue) else wait_for.FieldValue(_CONDITION_TYPES, None)
+        )
         values = (value for manifest in manifests for value in field.path.find(manifest))
         if not any(field.value in (None, wait_for.plain(value)) for value in values):
             yield field
@@ -37,11 +39,11 @@ def unknown_condition(check: HealthCheck, resource: ResourceType, manifests: Man
     defined = _WORKLOAD_CONDITIONS.get(resource.full_name)
     seen = (str(name) for manifest in manifests for name in _CONDITION_TYPES.find(manifest))
     known = {name.casefold(): name for name in (*seen, *(defined or ()))}
-    for each in wait_for.requirements((*check.wait_for, *check.unless)):
-        if not isinstance(each, wait_for.StatusCondition) or each.name.casefold() in known:
+    for requirement in wait_for.requirements((*check.wait_for, *check.unless)):
+        if not isinstance(requirement, wait_for.StatusCondition) or requirement.name.casefold() in known:
             continue
-        missing = f"{resource.kind} has no condition `{each.name}`"
-        if meant := _misspelled(each.name.casefold(), known):
+        missing = f"{resource.kind} has no condition `{requirement.name}`"
+        if meant := _misspelled(requirement.name.casefold(), known):
             return f"{missing}: did you mean `{known[meant]}`?"
         if defined is not None:
             return f"{missing}, only {', '.join(defined)}" if defined else f"{missing}: use a JSONPath"

@@ -21,15 +21,23 @@ FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
 CHECKS = "health-checks"
 _SCALARS = {
     "health-timeout": CheckKey(
-        "timeout_s", "duration", "", "How long to wait for the health checks; 0 means no limit."
+        field="timeout_s", type="duration", kind="", about="How long to wait for the health checks; 0 means no limit."
     ),
     "load-balancer-delay": CheckKey(
-        "balancer_delay_s", "duration", "", "How long load balancers need to remove or add a node; 0 sets no label."
+        field="balancer_delay_s",
+        type="duration",
+        kind="",
+        about="How long load balancers need to remove or add a node; 0 sets no label.",
     ),
     "recovery-timeout": CheckKey(
-        "recovery_timeout_s", "duration", "", "How long nodes and workloads may take to recover; 0 means no limit."
+        field="recovery_timeout_s",
+        type="duration",
+        kind="",
+        about="How long nodes and workloads may take to recover; 0 means no limit.",
     ),
-    "probe-pods": CheckKey("probe_pods", "boolean", "", "Whether runs try nodes with a temporary pod and Service."),
+    "probe-pods": CheckKey(
+        field="probe_pods", type="boolean", kind="", about="Whether runs try nodes with a temporary pod and Service."
+    ),
 }
 KEYS = (CHECKS, *_SCALARS)
 
@@ -71,8 +79,8 @@ def read(
 def defaults() -> RollSettings:
     """Return the built-in checks and durations."""
     root, _ = compose(BUILTIN.read_text(encoding="utf-8"))
-    found, _ = read(root, BUILTIN)
-    checks = tuple(msgspec.structs.replace(check, source=BUILT_IN) for check in found.checks)
+    built_in, _ = read(root, BUILTIN)
+    checks = tuple(msgspec.structs.replace(check, source=BUILT_IN) for check in built_in.checks)
     return RollSettings(checks, timeout_s=3600.0, balancer_delay_s=30.0, recovery_timeout_s=600.0, probe_pods=True)
 
 

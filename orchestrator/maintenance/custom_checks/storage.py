@@ -12,7 +12,8 @@ from orchestrator.kube import jsonpath
 from orchestrator.kube.durations import duration
 from orchestrator.text import elapsed
 
-CEPH, LONGHORN = "cephclusters.ceph.rook.io", "volumes.longhorn.io"
+CEPH = "cephclusters.ceph.rook.io"
+LONGHORN = "volumes.longhorn.io"
 #: Leaves time for Rook's operator to move to another node, and for clocks that differ.
 STALE_AFTER_S = 600.0
 _MISSED_UPDATES = 3

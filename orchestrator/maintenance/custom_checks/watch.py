@@ -17,10 +17,10 @@ PAUSE_S = 2.0
 
 
 @dataclass(slots=True)
-class _Wait:
+class _WaitState:
     """What one step has seen so far, by the name of the check."""
 
-    asked_at: float = -math.inf
+    checked_at: float = -math.inf
     problems: list[str] = field(default_factory=list)
     old: OldProblems = field(default_factory=OldProblems)
     first_versions: dict[str, Mapping[str, str]] = field(default_factory=dict)
@@ -32,27 +32,31 @@ class CheckWatch:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._waits: dict[str, _Wait] = {}  # by step ID; each step runs in one thread
+        self._waits: dict[str, _WaitState] = {}  # by step ID; each step runs in one thread
 
     def problems(self, source: CheckSource, step: str, checks: Sequence[HealthCheck], *, disrupted: bool) -> list[str]:
         """Return why the checks do not pass.
 
         After a node was `disrupted`, a good result may simply be out of date. Then `updated` and `stable-for` apply.
         """
-        wait = self._waits.setdefault(step, _Wait())
-        if not wait.problems or self._clock.now() - wait.asked_at >= PAUSE_S:
+        wait = self._waits.setdefault(step, _WaitState())
+        if not wait.problems or self._clock.now() - wait.checked_at >= PAUSE_S:
             results = ask_all(source, checks)
-            wait.asked_at, wait.old = self._clock.now(), old_problems(results)
-            found = ((each.check.name, self._problem(wait, each, disrupted=disrupted)) for each in results)
-            wait.problems = [f"{name}: {problem}" for name, problem in found if problem]
+            wait.checked_at = self._clock.now()
+            wait.old = old_problems(results)
+            wait.problems = []
+            for result in results:
+                if problem := self._problem(wait, result, disrupted=disrupted):
+                    wait.problems.append(f"{result.check.name}: {problem}")
         return wait.problems
 
     def old_problems(self, step: str) -> OldProblems:
         """Return what the step last saw of the problems from before the run."""
         return self._waits[step].old if step in self._waits else OldProblems()
 
-    def _problem(self, wait: _Wait, result: CheckResult, *, disrupted: bool) -> str:
-        check, outdated = result.check, []
+    def _problem(self, wait: _WaitState, result: CheckResult, *, disrupted: bool) -> str:
+        check = result.check
+        outdated = []
         if disrupted and not result.error:
             first = wait.first_versions.setdefault(check.name, result.versions)
             outdated = [key for key, version in result.versions.items() if first.get(key) == version]
@@ -62,7 +66,7 @@ class CheckWatch:
         if problem:
             wait.passing_since.pop(check.name, None)
             return problem
-        passing_s = wait.asked_at - wait.passing_since.setdefault(check.name, wait.asked_at)
+        passing_s = wait.checked_at - wait.passing_since.setdefault(check.name, wait.checked_at)
         if disrupted and check.stable_for_s and passing_s < check.stable_for_s:
             return f"passing, but not yet for {elapsed(check.stable_for_s)}"
         return ""

@@ -53,7 +53,7 @@ def read_fleet(path: Path) -> Fleet:
 
 
 class _FleetReader:
-    """Walks through the nodes and notes mistakes."""
+    """Builds a fleet from YAML nodes, and collects the mistakes."""
 
     def __init__(self, directory: Path, mistakes: list[Mistake]) -> None:
         self._directory = directory
@@ -67,41 +67,44 @@ class _FleetReader:
         if not isinstance(listed, yaml.MappingNode) or not listed.value:
             self._report(listed or root, "`clusters` must have a line `NAME:` for each cluster")
             return Fleet({})
-        lines = {self._text(key): key for key, _ in listed.value}
+        name_nodes = {self._text(key): key for key, _ in listed.value}
         clusters = {self._text(key): self._cluster(key, value) for key, value in listed.value}
         seen: dict[tuple[str, Path | None], str] = {}
         for name, cluster in clusters.items():
             if (first := seen.setdefault((cluster.context, cluster.kubeconfig), name)) != name:
-                self._report(lines[name], f"`{name}` has the same context as `{first}`")
-        stages = self._stages(keys["stages"], lines) if "stages" in keys else ()
+                self._report(name_nodes[name], f"`{name}` has the same context as `{first}`")
+        stages = self._stages(keys["stages"], name_nodes) if "stages" in keys else ()
         return Fleet(clusters, stages, self._jobs(keys.get("jobs")))
 
     def _cluster(self, key: yaml.Node, node: yaml.Node) -> FleetCluster:
-        name, keys = self._text(key), self._mapping(node, "a cluster", CLUSTER_KEYS)
+        name = self._text(key)
+        keys = self._mapping(node, "a cluster", CLUSTER_KEYS)
         if not CLUSTER_NAME.fullmatch(name):
             rule = "use up to 40 lowercase letters, digits and dashes, and set `context` below it"
             self._report(key, f"`{name}` is not a valid name for a cluster: {rule}")
         variables = self._mapping(keys.get("vars"), "`vars`")
-        for variable in (each for each in variables if not NAME.fullmatch(each)):
-            self._report(variables[variable], f"`{variable}` is not a valid variable name: use letters, digits and _")
+        for variable, value in variables.items():
+            if not NAME.fullmatch(variable):
+                self._report(value, f"`{variable}` is not a valid variable name: use letters, digits and _")
         self._check_lost_keys(keys, variables)
-        hours, secret = self._text(keys.get("window")), self._text(keys.get("secret"))
+        window_text = self._text(keys.get("window"))
+        secret = self._text(keys.get("secret"))
         try:
-            if hours:
-                window.check(hours)
+            if window_text:
+                window.check(window_text)
         except BadUsage as err:
             self._report(keys["window"], str(err))
         if secret and not pod.NAME.fullmatch(secret):  # not repeated here: it may be a secret
             self._report(keys["secret"], "`secret` must be the name of a Secret")
         return FleetCluster(
-            name,
-            self._text(keys.get("context")) or name,
-            self._path(keys.get("kubeconfig")),
-            self._path(keys.get("config")),
-            {variable: self._text(value) for variable, value in variables.items()},
-            hours,
-            secret or f"orchestrator-{name}",
-            self._env_secrets(keys.get("env-secrets")),
+            name=name,
+            context=self._text(keys.get("context")) or name,
+            kubeconfig=self._path(keys.get("kubeconfig")),
+            config=self._path(keys.get("config")),
+            variables={variable: self._text(value) for variable, value in variables.items()},
+            window=window_text,
+            secret=secret or f"orchestrator-{name}",
+            env_secrets=self._env_secrets(keys.get("env-secrets")),
         )
 
     def _check_lost_keys(self, keys: Mapping[str, yaml.Node], variables: Mapping[str, yaml.Node]) -> None:
@@ -125,7 +128,7 @@ class _FleetReader:
             if any(stage.name == name for stage in stages):
                 self._report(item, f"there is already a stage named `{name}`")
             listed = keys.get("clusters")
-            members = listed.value if isinstance(listed, yaml.SequenceNode) else [listed] if listed else []
+            members = _as_list(listed)
             if not members:
                 self._report(item, "this stage has no `clusters`")
             for member in members:
@@ -143,7 +146,8 @@ class _FleetReader:
         return tuple(stages)
 
     def _stage(self, name: str, clusters: tuple[str, ...], keys: Mapping[str, yaml.Node]) -> FleetStage:
-        parallel, approval = self._text(keys.get("parallel")) or "1", self._text(keys.get("approval"))
+        parallel = self._text(keys.get("parallel")) or "1"
+        approval = self._text(keys.get("approval"))
         if not re.fullmatch(r"[0-9]{1,3}", parallel) or not 1 <= int(parallel) <= MAX_PARALLEL:
             self._report(keys["parallel"], f"`parallel` must be a number from 1 to {MAX_PARALLEL}")
             parallel = "1"
@@ -168,10 +172,7 @@ class _FleetReader:
         return JobSettings(**fields, env_secrets=self._env_secrets(keys.get("env-secrets")))
 
     def _env_secrets(self, node: yaml.Node | None) -> tuple[str, ...]:
-        if node is None:
-            return ()
-        items = node.value if isinstance(node, yaml.SequenceNode) else [node]
-        names = tuple(map(self._text, items))
+        names = tuple(map(self._text, _as_list(node)))
         if not all(map(pod.NAME.fullmatch, names)):  # not repeated here: it may be a secret
             self._report(node, "`env-secrets` must list the names of Secrets")
         return names
@@ -208,6 +209,13 @@ class _FleetReader:
 
     def _report(self, node: yaml.Node | None, why: str) -> None:
         self._mistakes.append((node.start_mark.line if node else 0, why))
+
+
+def _as_list(node: yaml.Node | None) -> list[yaml.Node]:
+    """Return the items of a YAML list. A single value counts as a list of one."""
+    if node is None:
+        return []
+    return node.value if isinstance(node, yaml.SequenceNode) else [node]
 
 
 def _is_file(path: Path) -> bool:

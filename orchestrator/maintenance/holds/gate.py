@@ -36,7 +36,7 @@ class HoldGate:
 
     def check(self) -> None:
         """Raise Paused if the run is held, and Refused if it was abandoned."""
-        hold = self._find()
+        hold = self._active_hold()
         if hold is None:
             return
         if hold.state is HoldState.HELD:
@@ -46,31 +46,33 @@ class HoldGate:
         remedy = f"to close the run and uncordon its nodes: {undo}" if self._run else "start a new run"
         raise Refused(f"{hold.subject} was {hold}", remedy=remedy)
 
-    def check_lane(self, own: Journal, lane: Lane) -> None:
+    def check_lane(self, run_journal: Journal, lane: Lane) -> None:
         """Check before a step of a node that is in service.
 
         Kinds that take no node out of service finish what they have begun. So does a playbook: its command may have a
         node to bring back, and then checks for itself. A `run` step cannot check, and would start from its beginning.
         """
-        has_begun = any(step.id in own.history and step.action != _RUN_STEP for step in lane.steps)
+        has_begun = any(step.id in run_journal.history and step.action != _RUN_STEP for step in lane.steps)
         if self._holding is Holding.WITH_CLUSTER or not has_begun:
             self.check()
 
-    def _find(self) -> Hold | None:
+    def _active_hold(self) -> Hold | None:
         """Return the decision that stops the run, if there is one."""
-        holding, rollout = self._holding, self._rollout
+        holding = self._holding
+        rollout = self._rollout
         if holding is Holding.NEVER:
             return None
-        own = [run for run in (self._run, self._playbook) if run]
-        goes_with_cluster = holding is Holding.WITH_CLUSTER or bool(rollout) or _has_held_command(self._plan)
-        if not own and not goes_with_cluster:
+        run_ids = [run for run in (self._run, self._playbook) if run]
+        obeys_cluster_hold = holding is Holding.WITH_CLUSTER or bool(rollout) or _has_held_command(self._plan)
+        if not run_ids and not obeys_cluster_hold:
             return None
         records = self._read()
-        holds = [hold_of(records, run) for run in own]
+        holds = [hold_of(records, run) for run in run_ids]
         if rollout:
             holds.append(latest([hold_of(records, rollout), local_hold(rollout)]))
-        if (of_cluster := in_force(records, CLUSTER)) and (goes_with_cluster or of_cluster.run in own):
-            holds.append(of_cluster)
+        cluster_hold = in_force(records, CLUSTER)
+        if cluster_hold and (obeys_cluster_hold or cluster_hold.run in run_ids):
+            holds.append(cluster_hold)
         return next((hold for hold in holds if hold and hold.stops), None)
 
     def _read(self) -> Records:
@@ -93,15 +95,17 @@ def _has_held_command(plan: Plan) -> bool:
 
 def _origin(run: str) -> tuple[str, str]:
     """Return the playbook and the rollout of a run; for "", those of the run that this process would start."""
-    playbook = _metadata(run, runs.PLAYBOOK) if run else runs.playbook_step()[0]
+    playbook = _parent_id(run, runs.PLAYBOOK) if run else runs.playbook_step()[0]
     outermost = playbook or run
-    return playbook, _metadata(outermost, runs.ROLLOUT) if outermost else runs.rollout_member()[0]
+    rollout = _parent_id(outermost, runs.ROLLOUT) if outermost else runs.rollout_member()[0]
+    return playbook, rollout
 
 
-def _metadata(run: str, key: str) -> str:
+def _parent_id(run: str, key: str) -> str:
+    """Return the ID of the playbook run or rollout that a run's journal has under `key`; "" if it has none."""
     with suppress(BadUsage, FactUnreadable):
-        first, _ = journal.read(runs.directory(run)).meta.get(key) or ("", "")
-        return str(first)
+        parent, _ = journal.read(runs.directory(run)).meta.get(key) or ("", "")
+        return str(parent)
     return ""
 
 

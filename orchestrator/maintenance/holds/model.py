@@ -45,7 +45,9 @@ class Hold(msgspec.Struct, frozen=True):
     @property
     def continuing(self) -> suggest.Suggestion:
         """The command that lifts the hold."""
-        return suggest.orchestrator("continue", *(() if self.subject == CLUSTER else (self.subject,)))
+        if self.subject == CLUSTER:
+            return suggest.orchestrator("continue")
+        return suggest.orchestrator("continue", self.subject)
 
     def __str__(self) -> str:
         text = f"{self.state} by {self.by} on {datetime.fromtimestamp(self.at, UTC):%Y-%m-%d %H:%M} UTC"
@@ -69,7 +71,7 @@ def in_force(records: Records, subject: str) -> Hold | None:
 
 
 def latest(holds: Iterable[Hold | None]) -> Hold | None:
-    """Return the decision that counts, of several about one subject."""
+    """Return the newest of several decisions about one subject. Abandoning is final, so it always wins."""
     return max(filter(None, holds), key=lambda hold: (hold.state is HoldState.ABANDONED, hold.at), default=None)
 
 
@@ -85,12 +87,13 @@ def following(hold: Hold, earlier: Hold | None) -> Hold:
 
 def with_hold(hold: Hold, records: Records) -> Records:
     """Add a decision, unless there is a later one."""
-    counting = latest([hold_of(records, hold.subject), hold])
-    return {**records, f"hold.{hold.subject}": msgspec.json.encode(counting).decode()}
+    effective = latest([hold_of(records, hold.subject), hold])
+    return {**records, f"hold.{hold.subject}": msgspec.json.encode(effective).decode()}
 
 
 def abandoned_playbook(records: Records, since: float) -> Hold | None:
     """Return the decision to abandon a playbook's run after `since`, for callers that cannot know its ID."""
+    # The ID of a playbook's run is `play-DATE-TIME-SUFFIX`.
     subjects = (name.removeprefix("hold.") for name in records if re.fullmatch(r"hold\.play-\d{8}-\d{4}-\w{4}", name))
     hold = latest(hold_of(records, subject) for subject in subjects)
     return hold if hold and hold.state is HoldState.ABANDONED and hold.at > since else None

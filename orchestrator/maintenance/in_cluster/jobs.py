@@ -92,7 +92,8 @@ class Jobs:
 
     def follow(self, name: str, show: Callable[[str], None], stopped: Callable[[], bool]) -> JobResult | None:
         """Show the lines of a Job's pods until it has ended. Return None if `stopped` came first."""
-        clock, logs = self._cluster.clock, _PodLogs(self, show)
+        clock = self._cluster.clock
+        logs = _PodLogs(self, show)
         answered_at = clock.now()
         while not stopped():
             try:
@@ -151,13 +152,15 @@ class _PodLogs:
 
     def _show_lines(self, pod: str, connection: str) -> None:
         # Source: the kubelet writes timestamps with all nine digits, so they sort as text. `sinceTime` has seconds.
-        last = self._shown_until.get(pod, "")
-        query = {"container": CONTAINER, "timestamps": "true", **({"sinceTime": last} if last else {})}
+        last_shown = self._shown_until.get(pod, "")
+        query = {"container": CONTAINER, "timestamps": "true"}
+        if last_shown:
+            query["sinceTime"] = last_shown
         for line in self._jobs.objects.text(f"{self._jobs.core}/pods/{pod}/log", query).splitlines():
-            at, _, text = line.partition(" ")
-            if at[:1].isdigit() and at > last:
+            timestamp, _, text = line.partition(" ")
+            if timestamp[:1].isdigit() and timestamp > last_shown:
                 self._show(for_operator(text, connection) if connection else text)
-                self._shown_until[pod] = at
+                self._shown_until[pod] = timestamp
 
 
 def _why_pending(pod: Mapping[str, Any]) -> str:

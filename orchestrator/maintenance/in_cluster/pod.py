@@ -53,17 +53,17 @@ class PlaybookPod:
 
 def claim_spec(storage_class: str) -> dict[str, Any]:
     """Return the spec of the PVC. Without a `storage_class`, the cluster's default is used."""
-    return {
-        "accessModes": ["ReadWriteOnce"],
-        "resources": {"requests": {"storage": "10Gi"}},
-        **({"storageClassName": storage_class} if storage_class else {}),
-    }
+    spec: dict[str, Any] = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+    if storage_class:
+        spec["storageClassName"] = storage_class
+    return spec
 
 
 def pod_spec(pod: PlaybookPod) -> dict[str, Any]:
     """Return the spec of the pod. It meets the restricted Pod Security Standard."""
     mounts, volumes = _volumes(pod)
     secrets = [{"secretRef": {"name": name, "optional": not pod.waits_for_secrets}} for name in pod.secrets]
+    env_from = {"envFrom": secrets} if secrets else {}
     return {
         "restartPolicy": "Never",
         # A run that is told to stop finishes what must not be interrupted.
@@ -81,9 +81,9 @@ def pod_spec(pod: PlaybookPod) -> dict[str, Any]:
             {
                 "name": CONTAINER,
                 "image": pod.image,
-                "args": [_literal(word) for word in pod.arguments],
+                "args": [_escape_dollars(arg) for arg in pod.arguments],
                 "env": _variables(pod),
-                **({"envFrom": secrets} if secrets else {}),
+                **env_from,
                 "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"memory": "1Gi"}},
                 "securityContext": {
                     "allowPrivilegeEscalation": False,
@@ -102,16 +102,18 @@ def _variables(pod: PlaybookPod) -> list[dict[str, Any]]:
     values = {"XDG_STATE_HOME": _STATE, "XDG_CACHE_HOME": CACHE, "ORCHESTRATOR_SSH": "true", **pod.environment}
     if SETTINGS_FILE in settings.files:
         values["ORCHESTRATOR_CONFIG"] = f"{FILES}/{SETTINGS_FILE}"
-    variables: list[dict[str, Any]] = [{"name": name, "value": _literal(value)} for name, value in values.items()]
+    variables: list[dict[str, Any]] = [
+        {"name": name, "value": _escape_dollars(value)} for name, value in values.items()
+    ]
     for name, value in settings.variables.items():
         if settings.secret:
             variables.append({"name": name, "valueFrom": {"secretKeyRef": {"name": settings.secret, "key": name}}})
         else:
-            variables.append({"name": name, "value": _literal(value)})
+            variables.append({"name": name, "value": _escape_dollars(value)})
     return variables
 
 
-def _literal(text: str) -> str:
+def _escape_dollars(text: str) -> str:
     # Source: Kubernetes, "Define a Command and Arguments": `$(NAME)` is a variable, and `$$` stands for `$`.
     return text.replace("$", "$$")
 

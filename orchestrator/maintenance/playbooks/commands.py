@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from orchestrator import suggest
-from orchestrator.maintenance.playbooks.elsewhere import elsewhere
 from orchestrator.maintenance.playbooks.file import Task, Text, option_name
+from orchestrator.maintenance.playbooks.foreign_syntax import foreign_keyword_hint
 from orchestrator.text import names
 from orchestrator.yaml_file import BOOLEANS, Mistake, near
 
@@ -46,38 +46,56 @@ def words_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistake]]:
     """Return the command line of a step, without the program's name, and the mistakes in it."""
     path = tuple(task.command.split())
     command = root
-    for at, name in enumerate(path):
+    for depth, name in enumerate(path):
         commands = getattr(command, "commands", {})
-        if name not in commands or (not at and name in NOT_STEPS):
-            known = [known for known in current_commands(command) if at or known not in NOT_STEPS]
-            problem = f"`{' '.join(path[:at])}` has no command" if at else "unknown command"
-            return (), [(task.line, f"{problem} `{name}`{elsewhere(name) or _near(name, known)}")]
+        excluded = NOT_STEPS if depth == 0 else frozenset()
+        if name not in commands or name in excluded:
+            known = [other for other in current_commands(command) if other not in excluded]
+            problem = f"`{' '.join(path[:depth])}` has no command" if depth else "unknown command"
+            return (), [(task.line, f"{problem} `{name}`{foreign_keyword_hint(name) or _name_hint(name, known)}")]
         command = commands[name]
     if hasattr(command, "commands"):
         return (), [(task.line, f"`{task.command}` needs one of: {', '.join(current_commands(command))}")]
-    options = {name: p for p in command.params for name in (*p.opts, *p.secondary_opts) if name.startswith("--")}
+    return _command_line(task, command, path)
+
+
+def _long_options(command: Any) -> dict[str, Any]:
+    """Return the options of a command under each of their long names."""
+    options = {}
+    for parameter in command.params:
+        for name in _long_names([*parameter.opts, *parameter.secondary_opts]):
+            options[name] = parameter
+    return options
+
+
+def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tuple[str, ...], list[Mistake]]:
+    """Turn the keys of a step into the flags and arguments of its command. Also return the mistakes."""
+    options = _long_options(command)
     arguments = argument_keys(command, " ".join(path))
     mistakes: list[Mistake] = []
     flags: list[str] = []
-    given: list[str] = []
+    positional: list[str] = []
     for key, values in task.flags.items():
         option = option_name(key)
         if key.lower() in arguments or not key:
-            given += [value.text for value in values]
-            mistakes += _words_in_one(values, is_node="nodes" in arguments and "--nodes" not in options)
+            positional += [value.text for value in values]
+            mistakes += _unsplit_arguments(values, is_node="nodes" in arguments and "--nodes" not in options)
         elif option in OF_PLAY:
             play = suggest.orchestrator("play FILE", option).plain()
             mistakes.append((values[0].line, f"`{key}` applies to the whole playbook: {play}"))
         elif option not in options:
             line = values[0].line if values else task.line
             known = [name[2:] for name in options if name not in OF_PLAY and is_current(name, options[name])]
-            mistakes.append((line, f"`{task.command}` has no key `{key}`{_near(key, known)}"))
+            mistakes.append((line, f"`{task.command}` has no key `{key}`{_name_hint(key, known)}"))
         else:
             flags += _option(option, options, values, mistakes)
-    return (*path, *flags, *(["--", *given] if given else [])), mistakes
+    args = [*path, *flags]
+    if positional:
+        args += ["--", *positional]
+    return tuple(args), mistakes
 
 
-def _words_in_one(values: tuple[Text, ...], *, is_node: bool) -> Iterator[Mistake]:
+def _unsplit_arguments(values: tuple[Text, ...], *, is_node: bool) -> Iterator[Mistake]:
     """Find arguments that were written as on a command line."""
     for value in values:
         before, flag, after = value.text.partition(" --")
@@ -92,14 +110,18 @@ def _option(
     option: str, options: Mapping[str, Any], values: tuple[Text, ...], mistakes: list[Mistake]
 ) -> Iterator[str]:
     """Yield an option as it would be typed. An alias becomes the current name, from which permissions are derived."""
-    known = options[option]
-    same, opposite = (known.opts, known.secondary_opts) if option in known.opts else (known.secondary_opts, known.opts)
+    parameter = options[option]
+    # `secondary_opts` has the negative form of a switch, such as `--no-wait`.
+    if option in parameter.opts:
+        same, opposite = parameter.opts, parameter.secondary_opts
+    else:
+        same, opposite = parameter.secondary_opts, parameter.opts
     current = _long_names(same)[0]
-    if len(values) > 1 and not known.multiple:
+    if len(values) > 1 and not parameter.multiple:
         mistakes.append((values[0].line, f"`{option[2:]}` accepts only one value"))
         return
     for value in values:
-        if not known.is_flag:
+        if not parameter.is_flag:
             if value.text:
                 yield f"{current}={value.text}"
             else:
@@ -146,5 +168,5 @@ def argument_names(parameter: Any) -> tuple[str, ...]:
     return metavar, f"{metavar}s", str(parameter.name)
 
 
-def _near(name: str, known: list[str]) -> str:
+def _name_hint(name: str, known: list[str]) -> str:
     return near(name, known) or f"; use one of: {names(sorted(known), _MAX_NAMES)}"

@@ -19,21 +19,24 @@ from orchestrator.engine.window import check as check_window
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.custom_checks import settings as roll
 from orchestrator.maintenance.custom_checks.settings import RollSettings
-from orchestrator.maintenance.playbooks.elsewhere import elsewhere, foreign_variables
+from orchestrator.maintenance.playbooks.foreign_syntax import foreign_keyword_hint, foreign_variables
 from orchestrator.maintenance.playbooks.shell_variables import SHELL_FLAGS, is_one_variable, with_references
 from orchestrator.yaml_file import Mistake, compose, is_blank, misplaced_variables, near
 
 #: When a step runs: after steps that succeeded, after one that failed, or both.
 WHEN = ("ok", "failed", "always")
-_TOP = ("name", "cluster", "vars", "window", *roll.KEYS, "steps")
-_STEP = ("name", "run", "when")
+_TOP_KEYS = ("name", "cluster", "vars", "window", *roll.KEYS, "steps")
+_STEP_KEYS = ("name", "run", "when")
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 #: The names that variables can have.
 NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 #: Limits in bytes, for one value and for all variables. Linux allows 128 KiB for one argument or variable.
-MAX_VALUE_BYTES, MAX_VARIABLES_BYTES = 120_000, 400_000
+MAX_VALUE_BYTES = 120_000
+MAX_VARIABLES_BYTES = 400_000
 #: Replaces a value that is past a limit.
 _REFUSED = "..."
+#: A `run` step without a name is labeled with this much of its script.
+_MAX_LABEL_LENGTH = 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,13 +87,18 @@ def parse(text: str, given: Mapping[str, str], path: Path = Path("playbook")) ->
     """
     root, mistakes = compose(text)
     reader = _Reader(mistakes, path)
-    playbook = reader.playbook(root, given) if not (root is None and mistakes) else Playbook("", "", "", {}, ())
-    reader.mistakes += _lost_guards(root, text)
+    is_unreadable = root is None and bool(mistakes)
+    playbook = _empty_playbook() if is_unreadable else reader.playbook(root, given)
+    reader.mistakes += _ineffective_guards(root, text)
     return playbook, sorted(set(reader.mistakes))
 
 
+def _empty_playbook() -> Playbook:
+    return Playbook(name="", cluster="", window="", variables={}, tasks=())
+
+
 class _Reader:
-    """Walks through the nodes and notes mistakes."""
+    """Builds a playbook from YAML nodes, and collects the mistakes."""
 
     def __init__(self, mistakes: list[Mistake], path: Path) -> None:
         self.mistakes = mistakes
@@ -100,9 +108,9 @@ class _Reader:
     def playbook(self, root: yaml.Node | None, given: Mapping[str, str]) -> Playbook:
         if isinstance(root, yaml.SequenceNode) and _is_ansible(root):
             self._report(root, "this is an Ansible playbook; here, `steps` lists orchestrator's commands")
-            return Playbook("", "", "", {}, ())
+            return _empty_playbook()
         keys = self._mapping(root, "a playbook must be a mapping with keys such as `steps:`")
-        self._unknown(keys, _TOP)
+        self._report_unknown_keys(keys, _TOP_KEYS)
         self._read_variables(keys.get("vars"), given)
         for name in given:
             if name not in self._variables:
@@ -129,7 +137,7 @@ class _Reader:
         for name, node in self._mapping(variables, "`vars` must have a line `NAME: VALUE` for each variable").items():
             if not NAME.fullmatch(name):
                 self._report(node, f"`{name}` is not a valid variable name: use letters, digits and _")
-            value = self._limited(node, given[name]) if name in given else self._text(node)
+            value = self._within_limits(node, given[name]) if name in given else self._text(node)
             if not value:
                 self._report(node, f"`{name}` has no value: set it with -e {name}=VALUE")
                 value = f"${{{name}}}"  # the steps that use it are not refused for the same reason
@@ -139,7 +147,7 @@ class _Reader:
                 self._report(node, f"the variables are larger than {MAX_VARIABLES_BYTES // 1000} kB in total")
             self._variables[name] = value if had_room else _REFUSED
 
-    def _limited(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
+    def _within_limits(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
         """Return a value if it can be passed to a program. `added_bytes` is what its variables will add."""
         if _size(text) + added_bytes > MAX_VALUE_BYTES:
             self._report(node, f"the value is larger than {MAX_VALUE_BYTES // 1000} kB: put it in a file instead")
@@ -157,25 +165,18 @@ class _Reader:
         when = self._text(keys["when"]).lower() if "when" in keys else "ok"
         if when not in WHEN:
             self._report(keys["when"], f"`when: {when}` must be one of {', '.join(WHEN)}")
-        commands = [name for name in keys if name not in _STEP]
+        commands = [name for name in keys if name not in _STEP_KEYS]
         name = self._text(keys["name"]) if "name" in keys else ""
         line = node.start_mark.line
         if "run" in keys:
             for extra in commands:
                 self._report(
-                    keys[extra], f"`{extra}` cannot be combined with `run`: a step has one command{elsewhere(extra)}"
+                    keys[extra],
+                    f"`{extra}` cannot be combined with `run`: a step has one command{foreign_keyword_hint(extra)}",
                 )
-            shell = (
-                self._limited(keys["run"], str(keys["run"].value)) if isinstance(keys["run"], yaml.ScalarNode) else ""
-            )
-            if isinstance(keys["run"], yaml.SequenceNode):
-                self._report(keys["run"], "`run` must be a string: write several lines below `run: |`")
-            elif not shell.strip():
-                self._report(keys["run"], "`run` has no command")
-            # Other names in braces belong to the templates of kubectl, docker and the like.
-            for why in foreign_variables(shell, "$NAME", self._variables):
-                self._report(keys["run"], why)
-            return Task(line, name or shell.strip().partition("\n")[0][:60], shell=shell, when=when)
+            shell = self._script(keys["run"])
+            first_line = shell.strip().partition("\n")[0]
+            return Task(line, name or first_line[:_MAX_LABEL_LENGTH], shell=shell, when=when)
         if len(commands) > 1 and not keys[commands[0]].value:
             self._report(keys[commands[1]], f"indent `{commands[1]}`: it belongs below `{commands[0]}`")
             return None
@@ -185,13 +186,25 @@ class _Reader:
                 if commands
                 else "this step has no command"
             )
-            self._report(node, f"{what}{''.join(map(elsewhere, commands))}")
+            self._report(node, f"{what}{''.join(map(foreign_keyword_hint, commands))}")
             return None
         command = " ".join(commands[0].split())
         return Task(line, name or command, command, self._flags(keys[commands[0]]), when=when)
 
+    def _script(self, node: yaml.Node) -> str:
+        """Return the script of a `run` step."""
+        script = self._within_limits(node, str(node.value)) if isinstance(node, yaml.ScalarNode) else ""
+        if isinstance(node, yaml.SequenceNode):
+            self._report(node, "`run` must be a string: write several lines below `run: |`")
+        elif not script.strip():
+            self._report(node, "`run` has no command")
+        # Other names in braces belong to the templates of kubectl, docker and the like.
+        for why in foreign_variables(script, "$NAME", self._variables):
+            self._report(node, why)
+        return script
+
     def _flags(self, node: yaml.Node) -> dict[str, tuple[Text, ...]]:
-        if not isinstance(node, yaml.MappingNode) or _braces(node):
+        if not isinstance(node, yaml.MappingNode) or _unquoted_template(node):
             values = self._values(node)
             return {"": values} if any(value.text for value in values) else {}
         return {str(key.value).strip(): self._values(value, str(key.value)) for key, value in node.value}
@@ -203,7 +216,7 @@ class _Reader:
 
     def _text(self, node: yaml.Node, *, is_command: bool = False) -> str:
         """Return a value as written, with its variables filled in. In a command, the shell fills them in."""
-        text = str(node.value) if isinstance(node, yaml.ScalarNode) else _braces(node)
+        text = str(node.value) if isinstance(node, yaml.ScalarNode) else _unquoted_template(node)
         if not text and not isinstance(node, yaml.ScalarNode):
             self._report(node, "expected a single value")
         if text[:1] == "$" and text[1:] in self._variables:
@@ -212,11 +225,12 @@ class _Reader:
             self.mistakes += [(node.start_mark.line, why) for why in foreign]
             return "".join(text.split())
         sizes = {name: _size(self._variables.get(name.strip(), "")) for name in set(_VARIABLE.findall(text))}
-        text = self._limited(node, text, sum(sizes[found[1]] - len(found[0]) for found in _VARIABLE.finditer(text)))
+        added_bytes = sum(sizes[reference[1]] - len(reference[0]) for reference in _VARIABLE.finditer(text))
+        text = self._within_limits(node, text, added_bytes)
         if is_command and not is_one_variable(text):
             command, mistakes = with_references(text, self._variables)
             self.mistakes += [(node.start_mark.line, why) for why in mistakes]
-            return self._limited(node, command)
+            return self._within_limits(node, command)
 
         def value(match: re.Match[str]) -> str:
             name = match[1].strip()
@@ -226,25 +240,25 @@ class _Reader:
 
         return _VARIABLE.sub(value, text)
 
-    def _mapping(self, node: yaml.Node | None, form: str) -> dict[str, yaml.Node]:
+    def _mapping(self, node: yaml.Node | None, mistake: str) -> dict[str, yaml.Node]:
         if node is None or (isinstance(node, yaml.ScalarNode) and not node.value):
             return {}
         if not isinstance(node, yaml.MappingNode):
-            self._report(node, form)
+            self._report(node, mistake)
             return {}
         return {str(key.value).strip(): value for key, value in node.value}
 
-    def _unknown(self, keys: Mapping[str, yaml.Node], known: tuple[str, ...]) -> None:
+    def _report_unknown_keys(self, keys: Mapping[str, yaml.Node], known: tuple[str, ...]) -> None:
         for name, node in keys.items():
             if name not in known:
-                hint = elsewhere(name) or near(name, known) or f": use {', '.join(known)}"
+                hint = foreign_keyword_hint(name) or near(name, known) or f": use {', '.join(known)}"
                 self._report(node, f"unknown key `{name}`{hint}")
 
     def _report(self, node: yaml.Node | None, why: str) -> None:
         self.mistakes.append((node.start_mark.line if node else 0, why))
 
 
-def _lost_guards(root: yaml.Node | None, text: str) -> Iterator[Mistake]:
+def _ineffective_guards(root: yaml.Node | None, text: str) -> Iterator[Mistake]:
     """Find a `window` or `cluster` without effect: it has no value, or is a variable that nothing uses."""
     keys = {str(key.value): value for key, value in root.value} if isinstance(root, yaml.MappingNode) else {}
     for name in ("window", "cluster"):
@@ -268,7 +282,7 @@ def _is_ansible(plays: yaml.SequenceNode) -> bool:
     return bool(keys & {"hosts", "tasks", "import_playbook"})
 
 
-def _braces(node: yaml.Node) -> str:
+def _unquoted_template(node: yaml.Node) -> str:
     """Return `{{ name }}` without quotes, which YAML parses as two mappings, as a string; "" for anything else."""
     inner = node.value[0][0] if isinstance(node, yaml.MappingNode) and node.value else None
     if not isinstance(inner, yaml.MappingNode) or not inner.value:

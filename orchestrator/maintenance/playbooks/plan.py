@@ -15,15 +15,15 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
     """Plan one step after another. `commands` maps the number of a step, from 1, to its command."""
     build = PlanBuilder(plan=name)
     for number, task in enumerate(playbook.tasks, start=1):
-        # The name takes the place of a node, which step IDs put between slashes.
-        place = f"step {number} ({task.name.replace('/', '_')})"
+        # The label is used as the step's node name. It must not contain `/`, which separates the parts of a step ID.
+        label = f"step {number} ({task.name.replace('/', '_')})"
         if task.shell:
             variables = playbook.environment
             build.add(
-                place, RunShell.Params(name=task.name, when=task.when, variables=variables, script=task.shell), None
+                label, RunShell.Params(name=task.name, when=task.when, variables=variables, script=task.shell), None
             )
         else:
-            build.add(place, commands[number], None)
+            build.add(label, commands[number], None)
     return build.plan(KIND, title)
 
 

@@ -17,14 +17,20 @@ from orchestrator.yaml_file import near
 #: The flags whose value is a shell command.
 SHELL_FLAGS = frozenset({"before-node", "after-node", "command", "prepare", "create-machine", "destroy-machine"})
 
+#: `${NAME}`.
 _REFERENCE = re.compile(r"\$\{\s*(\w+)\s*\}")
+#: The name in any parameter expansion, such as `${NAME:-default}` or `${#NAME}`.
 _EXPANDED_NAME = re.compile(r"\$\{[\s#]*([A-Za-z_]\w*)")
+#: Variables that the script sets itself: `NAME=`, or the words after a keyword such as `for` or `read`.
 _ASSIGNMENT = re.compile(r"(?<![\w-])(\w+)=|\b(?:for|read|local|unset|getopts)[ \t]([^\n;|&<]*)")
 _PATH = re.compile(r"[\w./+@ -]+")
 #: Without quotes around the variable, it is unclear whether this in its value is meant as syntax or as text.
 _AMBIGUOUS = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
+#: What is special even in double quotes: `${NAME}`, an escaped character, `$(` and `$((`.
 _EXPANSIONS = r"(?P<reference>\$\{\s*\w+\s*\})|\\.|\$\(\(?"
 _QUOTED_TOKEN = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
+#: A token outside quotes. In order: an expansion, `sh -c 'SCRIPT'`, a string in single quotes, a here-string, the start
+#: of a here-document, the start of `case ... in`, and any other word or character.
 _TOKEN = re.compile(
     rf"""{_EXPANSIONS}
     | (?P<shell>(?:^|(?<=[\n;&|(]))[ \t]*(?:/usr)?(?:/bin/)?(?:ba|da)?sh(?:[ ]+-\w+)*[ ]+-\w*c[ ]+)
@@ -35,8 +41,12 @@ _TOKEN = re.compile(
     | \w+ | .""",
     re.DOTALL | re.VERBOSE,
 )
+#: `#` only starts a comment at the beginning of a word.
 _COMMENT = re.compile(r"(?<![^\s;&|(])#[^\n]*")
-_DOCUMENT, _ARITHMETIC = "<<", "$(("
+_HERE_DOCUMENT = "<<"
+_ARITHMETIC = "$(("
+#: Each token that opens a nested construct, and the one that closes it.
+_CLOSING = {'"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "case": "esac"}
 #: The delimiter of a here-document whose quotes are removed. Its own may need them.
 _END = "ORCHESTRATOR_END_OF_DOCUMENT"
 
@@ -48,13 +58,15 @@ def is_one_variable(text: str) -> bool:
 
 def with_references(text: str, variables: Mapping[str, str]) -> tuple[str, list[str]]:
     """Return the command for a shell that has the variables in its environment, and its mistakes."""
-    assigned = {name for one, several in _ASSIGNMENT.findall(text) for name in (one, *several.split())}
+    assigned: set[str] = set()
+    for name, keyword_arguments in _ASSIGNMENT.findall(text):
+        assigned.update([name, *keyword_arguments.split()])
     known = {*variables, *assigned, "ORCHESTRATOR_NODE", "ORCHESTRATOR_RUN"}
-    mistakes = [
-        f"unknown variable `{name}`{near(name, variables) or f'; for one of the shell, write `${name}`'}"
-        for name in _EXPANDED_NAME.findall(text)
-        if name not in known
-    ]
+    mistakes = []
+    for name in _EXPANDED_NAME.findall(text):
+        if name not in known:
+            hint = near(name, variables) or f"; for one of the shell, write `${name}`"
+            mistakes.append(f"unknown variable `{name}`{hint}")
     is_plain = not needs_shell(_REFERENCE.sub("x", text))
     if is_plain:
         text = _with_program(text, variables)
@@ -88,7 +100,7 @@ class _Rewriter:
         documents: dict[int, re.Match[str]] = {}  # those that begin on the next line, by the index of their piece
         position = 0
         while position < len(text):
-            is_quoted = nesting[-1] in ('"', _DOCUMENT)
+            is_quoted = nesting[-1] in ('"', _HERE_DOCUMENT)
             is_code = not is_quoted and _ARITHMETIC not in nesting[-3:]
             comment = _COMMENT.match(text, position) if is_code and not is_plain else None
             token = comment or (_TOKEN if is_code else _QUOTED_TOKEN).match(text, position)
@@ -103,7 +115,7 @@ class _Rewriter:
             _follow_nesting(nesting, token)
             if is_code and token[0] == "\n":
                 for index, start in documents.items():
-                    pieces[index], body, position = self._document(start, text, position)
+                    pieces[index], body, position = self._here_document(start, text, position)
                     pieces.append(body)
                 documents.clear()
         return "".join(pieces)
@@ -132,20 +144,21 @@ class _Rewriter:
         prefix = VARIABLE_PREFIX if name in self.variables and name in self.shadowed else ""
         return f"${{{prefix}{name}}}"
 
-    def _document(self, start: re.Match[str], text: str, position: int) -> tuple[str, str, int]:
+    def _here_document(self, start: re.Match[str], text: str, position: int) -> tuple[str, str, int]:
         """Rewrite the here-document at `position`. Return its redirection, its lines, and where it ends."""
         delimiter = "".join(shlex.split(start["delimiter"]))
         tabs = "\t*" if start["redirection"] == "<<-" else ""
         end = re.compile(rf"^{tabs}{re.escape(delimiter)}$\n?|\Z", re.MULTILINE).search(text, position)
         assert end is not None  # noqa: S101  the end of the text matches
         body = text[position : end.start()]
-        if delimiter == start["delimiter"]:
-            return start[0], self.script(body, inside=_DOCUMENT) + end[0], end.end()
+        if delimiter == start["delimiter"]:  # not quoted, so the shell expands the body
+            return start[0], self.script(body, inside=_HERE_DOCUMENT) + end[0], end.end()
         if self.variables.keys().isdisjoint(_REFERENCE.findall(body)):
             return start[0], body + end[0], end.end()
+        # Make it an unquoted here-document, and escape everything that would expand except the playbook's variables.
         escaped = re.sub(
             rf"{_REFERENCE.pattern}|[\\$`]",
-            lambda found: self._reference(found[1]) if found[1] in self.variables else f"\\{found[0]}",
+            lambda match: self._reference(match[1]) if match[1] in self.variables else f"\\{match[0]}",
             body,
         )
         return start["redirection"] + _END, escaped + (f"{_END}\n" if end[0] else ""), end.end()
@@ -153,10 +166,13 @@ class _Rewriter:
 
 def _follow_nesting(nesting: list[str], token: re.Match[str]) -> None:
     """Update the list of open quotes, substitutions and parentheses."""
-    inner, word = nesting[-1], token[0]
-    if (inner, word) in (('"', '"'), ("`", "`"), ("(", ")"), ("$(", ")"), (_ARITHMETIC, ")"), ("case", "esac")):
+    inner = nesting[-1]
+    word = token[0]
+    if word == _CLOSING.get(inner):
         nesting.pop()
     elif word == _ARITHMETIC:
-        nesting += ["(", _ARITHMETIC]
-    elif word in ("`", "$(") or token.lastgroup == "case" or (word in ('"', "(") and inner not in ('"', _DOCUMENT)):
+        nesting += ["(", _ARITHMETIC]  # two levels, because `))` is read as two tokens
+    elif (
+        word in ("`", "$(") or token.lastgroup == "case" or (word in ('"', "(") and inner not in ('"', _HERE_DOCUMENT))
+    ):
         nesting.append(word)

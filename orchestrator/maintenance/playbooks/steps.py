@@ -66,17 +66,21 @@ class _Task(RunOnce):
         self, writer: ClusterWriter, argv: Sequence[str], step: Step[Any], run: StepContext, what: str
     ) -> None:
         """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on."""
-        own = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
+        step_variables = {runs.PLAYBOOK_RUN: run.run, runs.PLAYBOOK_STEP: f"{step.params.plan} {step.id}"}
         is_script = isinstance(step.params, RunShell.Params)
         # What a command prints despite its own --quiet, such as a check that it ignores, must be seen.
         is_quiet_itself = isinstance(step.params, PlayCommand.Params) and step.params.can_be_quiet
-        variables = {**run_variables(step.params.variables, "ok", run=run.run, reads_report=is_script), **own}
+        variables = {
+            **run_variables(step.params.variables, "ok", run=run.run, reads_report=is_script),
+            **step_variables,
+        }
         with (
             local_environment(writer.chosen_context(), variables) as env,
             program_output(quiet=self.tools.quiet and not is_quiet_itself) as output,
         ):
             # A rollout resumes a paused run by itself. And programs such as wget exit with 4 if they fail.
-            may_pause = not (is_script and runs.rollout_member()[0])
+            rollout_key, _ = runs.rollout_member()
+            may_pause = not (is_script and rollout_key)
             check_exit(_run_program(self.tools, argv, env, run, output), what, run, may_pause=may_pause)
 
     def result(self, facts: Facts, step: Step[Any]) -> str:
@@ -100,8 +104,8 @@ class PlayCommand(_Task):
 
         def line(self, *flags: str) -> list[str]:
             """Return the command line with more flags, which go before the arguments."""
-            at = self.words.index("--") if "--" in self.words else len(self.words)
-            return [*self.words[:at], *self.connection, *flags, *self.words[at:]]
+            end_of_flags = self.words.index("--") if "--" in self.words else len(self.words)
+            return [*self.words[:end_of_flags], *self.connection, *flags, *self.words[end_of_flags:]]
 
         def unattended(self, *, quiet: bool) -> list[str]:
             """Return the command line without a question: the playbook was confirmed as a whole."""
@@ -111,18 +115,20 @@ class PlayCommand(_Task):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> _Task.Facts:
         """Read whether the command has a run, and how that ended."""
         child = run_of(step.params.plan, step.id)
-        return self.Facts(
-            finished=bool(child and child.state == "finished"), open=child.id if child and child.open else ""
-        )
+        if child is None:
+            return self.Facts()
+        return self.Facts(finished=child.state == "finished", open=child.id if child.open else "")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _Task.Facts, run: StepContext) -> None:
         run.guard()
-        words = step.params.unattended(quiet=self.tools.quiet)
+        args = step.params.unattended(quiet=self.tools.quiet)
         if facts.open:
             # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
             cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
-            words = ["resume", facts.open, *cluster, *(["--quiet"] if self.tools.quiet else [])]
-        self._run_here(writer, own_command(*words), step, run, step.params.name)
+            args = ["resume", facts.open, *cluster]
+            if self.tools.quiet:
+                args.append("--quiet")
+        self._run_here(writer, own_command(*args), step, run, step.params.name)
 
 
 class RunShell(_Task):
@@ -208,8 +214,8 @@ def run_variables(
     `outcome` is the run's result so far. With `reads_report`, the report is also written.
     """
     result = {"ORCHESTRATOR_RUN": run, "ORCHESTRATOR_OUTCOME": outcome, "ORCHESTRATOR_ERROR": error}
-    only_ours = {ON_END: "", runs.ROLLOUT_MEMBER: ""}
-    return {**variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", **only_ours}
+    not_inherited = {ON_END: "", runs.ROLLOUT_MEMBER: ""}
+    return {**variables, **result, "ORCHESTRATOR_REPORT": save(run) if reads_report else "", **not_inherited}
 
 
 def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True) -> None:
@@ -228,7 +234,7 @@ def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True
 def _run_program(
     tools: Tools, argv: Sequence[str], env: Mapping[str, str], run: StepContext, output: Mapping[str, Any]
 ) -> int:
-    passed_on = False
+    stop_forwarded = False
     with tools.start_process(argv, env=env, **output) as program:
         try:
             while True:
@@ -236,9 +242,9 @@ def _run_program(
                     return program.wait(_POLL_S)
                 except subprocess.TimeoutExpired:
                     run.guard()
-                    if run.terminated() and not passed_on:
+                    if run.terminated() and not stop_forwarded:
                         program.stop()
-                        passed_on = True
+                        stop_forwarded = True
         except BaseException:
             program.stop()
             raise

@@ -31,7 +31,7 @@ def named(name, **status):
     ],
 )
 def test_longhorn_volume(state, robustness, passes):
-    result = objects.judge(LONGHORN, [named("v", state=state, robustness=robustness)])
+    result = objects.evaluate(LONGHORN, [named("v", state=state, robustness=robustness)])
 
     assert result.failure == ("" if passes else f"s/v: {robustness}")
 
@@ -39,7 +39,7 @@ def test_longhorn_volume(state, robustness, passes):
 def test_each_warning_of_ceph_is_a_problem_of_its_own():
     ceph = {"health": "HEALTH_WARN", "details": {"RECENT_CRASH": {}, "PG_DEGRADED": {}}, "lastChecked": "noon"}
 
-    result = objects.judge(CEPH, [named("a", ceph=ceph), named("new")])
+    result = objects.evaluate(CEPH, [named("a", ceph=ceph), named("new")])
 
     assert list(result.problems) == ["s/a RECENT_CRASH", "s/a PG_DEGRADED", "s/new"]
     assert result.versions == {"s/a": "noon"}
@@ -57,7 +57,7 @@ def test_each_warning_of_ceph_is_a_problem_of_its_own():
     ],
 )
 def test_missing_and_unusable_objects(wanted, found, failure):
-    assert objects.judge(HealthCheck("c", objects="pods", wait_for=(wanted,)), found).failure == failure
+    assert objects.evaluate(HealthCheck("c", objects="pods", wait_for=(wanted,)), found).failure == failure
 
 
 def test_core_type_wins_and_other_ambiguities_are_mistakes():
@@ -81,7 +81,7 @@ def firing(*matchers, status=STARTED):
     ]
     body = [{"fingerprint": of["alertname"], "labels": of, "status": {"state": state}} for of, state in listed]
     check = HealthCheck("c", alertmanager="http://a", matchers=matchers)
-    return alerts.judge(check, WebAnswer(json.dumps(body).encode(), 0.0), status)
+    return alerts.evaluate(check, WebAnswer(json.dumps(body).encode(), 0.0), status)
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ ALERTS = HealthCheck("c", alertmanager="monitoring/alerts:9093", by_subject=True
 
 def judged(check, *labels, state="active"):
     body = [{"fingerprint": str(each), "labels": each, "status": {"state": state}} for each in labels]
-    return alerts.judge(check, WebAnswer(json.dumps(body).encode(), 0.0), STARTED)
+    return alerts.evaluate(check, WebAnswer(json.dumps(body).encode(), 0.0), STARTED)
 
 
 def planned(result):
@@ -175,13 +175,13 @@ def test_network_policy_is_only_suspected_for_a_proxied_alertmanager(check):
 
 def test_attaching_volume_is_waited_for_unless_it_was_stuck_from_the_start():
     volumes = [named("v", state="attaching", robustness="unknown")]
-    first = objects.judge(LONGHORN, volumes)
-    stuck = objects.judge(planned(first), volumes)
+    first = objects.evaluate(LONGHORN, volumes)
+    stuck = objects.evaluate(planned(first), volumes)
 
     assert not list(preflight.findings([first]))
     assert (first.undecided, stuck.undecided) == ("s/v: unknown", "")
     assert old_problems([stuck]).remaining
-    assert old_problems([objects.judge(planned(first), [])]).resolved
+    assert old_problems([objects.evaluate(planned(first), [])]).resolved
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,7 @@ def test_age_of_the_ceph_status(interval, age_s, is_stale):
     ceph = named("a", ceph={"health": "HEALTH_OK", "lastChecked": "1970-01-01T00:00:00Z"})
     ceph["spec"] = {"healthCheck": {"daemonHealth": {"status": {"interval": interval}}}}
 
-    assert bool(objects.judge(CEPH, [ceph], age_s).error) == is_stale
+    assert bool(objects.evaluate(CEPH, [ceph], age_s).error) == is_stale
 
 
 @pytest.mark.parametrize(
@@ -209,6 +209,6 @@ def test_accepted_ceph_warning_must_not_get_worse(warning, before, after, is_wor
     def report(message):
         return [named("a", ceph={"health": "HEALTH_WARN", "details": {warning: {"message": message}}})]
 
-    check = planned(objects.judge(CEPH, report(before)))
+    check = planned(objects.evaluate(CEPH, report(before)))
 
-    assert bool(objects.judge(check, report(after)).failure) == is_worse
+    assert bool(objects.evaluate(check, report(after)).failure) == is_worse

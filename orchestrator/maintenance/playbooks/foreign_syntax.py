@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Iterator
 
-_WORDS = {
+_HINTS_BY_KEYWORD = {
     "hosts": "`cluster` names the cluster, and nodes are arguments of a command",
     "serial": "use the `max-unavailable` key of `upgrade apply`",
     "if": "use `when`, with ok, failed or always",
@@ -26,22 +26,23 @@ _WORDS = {
 #: among them: their fields begin with a dot, and their functions have arguments after a space.
 _VARIABLE = re.compile(r"(\$?)\{\{-?\s*((?:\w+\.)*)([A-Za-z_]\w*)\s*(?:[|\[][^}]*)?-?\}\}")
 #: Source: Go, text/template, "Actions".
-_GO_WORDS = ("end", "else", "break", "continue")
+_GO_KEYWORDS = ("end", "else", "break", "continue")
 
 
-def elsewhere(name: str) -> str:
+def foreign_keyword_hint(name: str) -> str:
     """Say what replaces a word of Ansible or GitHub Actions; "" for any other word."""
-    return f": {_WORDS[name.lower()]}" if name.lower() in _WORDS else ""
+    return f": {_HINTS_BY_KEYWORD[name.lower()]}" if name.lower() in _HINTS_BY_KEYWORD else ""
 
 
 def foreign_variables(text: str, form: str, only: Container[str] | None = None) -> Iterator[str]:
     """Yield what is wrong with each variable in the syntax of Ansible or GitHub.
 
-    `form` is how a variable is written there, with NAME. Only the names in `only` count; None for all.
+    `form` is the syntax to suggest, such as `${NAME}`. With `only`, other variables are ignored.
     """
     for match in _VARIABLE.finditer(text):
         dollar, path, name = match.groups()
-        name = name if dollar else (path.partition(".")[0] or name)
-        if name not in _GO_WORDS and (only is None or name in only):
+        if path and not dollar:  # in Ansible's `{{ item.key }}`, the variable is `item`
+            name = path.partition(".")[0]
+        if name not in _GO_KEYWORDS and (only is None or name in only):
             whose = "GitHub's" if dollar else "Ansible's"
             yield f"`{match[0]}` is {whose} syntax; here, write `{form.replace('NAME', name)}`"
