@@ -18,14 +18,15 @@ from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, Task
 KINDS = ("failed", "always")
 
 
-def run(plan: Plan, failed: str, error: str, choice: Choice, *, quiet: bool) -> list[str]:
+def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool) -> list[str]:
     """Run each failure step to completion. Return a line for each one that failed.
 
     With `quiet`, the output of a step is only shown if the step fails, too.
     """
-    finished = journal.read(runs.directory(failed)).done
-    wrong = []
+    finished = journal.read(runs.directory(failed_run)).done
+    problems = []
     steps: list[Step[Any]] = [*plan.steps_of(PlayCommand.Params), *plan.steps_of(RunShell.Params)]
+    # A step's ID starts with the number of its wave, so this is the order of the playbook.
     for step in sorted(steps, key=lambda step: int(step.id.partition("/")[0])):
         params: TaskParams = step.params
         if step.id in finished or params.when not in KINDS:
@@ -35,12 +36,12 @@ def run(plan: Plan, failed: str, error: str, choice: Choice, *, quiet: bool) -> 
         else:
             argv = list(script_argv(step.params.script))
         reads_report = isinstance(params, RunShell.Params)
-        variables = run_variables(params.variables, "failed", run=failed, error=error, reads_report=reads_report)
+        variables = run_variables(params.variables, "failed", run=failed_run, error=error, reads_report=reads_report)
         try:
             with local_environment(choice, variables) as env, program_output(quiet=quiet) as output:
                 child_process.run(argv, env=env, **output).check_returncode()
         except subprocess.CalledProcessError as err:
-            wrong.append(f"{params.name} exited with code {err.returncode}")
+            problems.append(f"{params.name} exited with code {err.returncode}")
         except CommandFailed as err:
-            wrong.append(f"{params.name} could not start: {err}")
-    return wrong
+            problems.append(f"{params.name} could not start: {err}")
+    return problems

@@ -49,9 +49,9 @@ from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output.text import columns, count
 
-_WHEN = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
+_WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
 #: Exit codes of a dry run that found no problem.
-_FINE = (0, WORK_NEEDED)
+_DRY_RUN_OK = (0, WORK_NEEDED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,25 +75,32 @@ class RolloutFlags:
     accept: Annotated[
         list[str] | None,
         typer.Option(
-            "--accept", metavar="NAME", rich_help_panel=PANEL,
+            "--accept",
+            metavar="NAME",
+            rich_help_panel=PANEL,
             help="Let the rollout continue despite Unhealthy=NAME (a check or workload), PlaybookChanged, "
             "VariableChanged=NAME or UnprovenVersion.",
         ),
-    ] = None  # fmt: skip
+    ] = None
     label: Annotated[
         str,
         typer.Option(
-            "--rollout", metavar="NAME", rich_help_panel=PANEL,
+            "--rollout",
+            metavar="NAME",
+            rich_help_panel=PANEL,
             help="Start a finished rollout over under a new name, such as 2027-01.",
         ),
-    ] = ""  # fmt: skip
+    ] = ""
     on: Annotated[
         str,
         typer.Option(
-            "--on", metavar="CONTEXT", rich_help_panel=PANEL, autocompletion=complete_contexts,
+            "--on",
+            metavar="CONTEXT",
+            rich_help_panel=PANEL,
+            autocompletion=complete_contexts,
             help="Carry out the runs as Jobs in this management cluster.",
         ),
-    ] = ""  # fmt: skip
+    ] = ""
 
 
 @command(
@@ -156,27 +163,27 @@ def play(
         return
     variables = playbooks.given_variables(variable or ())
     if rollout.fleet:
-        approve, retry = rollout.approve or (), rollout.retry or ()
         request = RolloutRequest(
-            playbook,
-            variables,
-            rollout.fleet,
-            approve,
-            retry,
-            rollout.label,
-            rollout.on,
-            wait or 0.0,
-            quiet,
-            rollout.accept or (),
-            metrics_file,
+            playbook=playbook,
+            variables=variables,
+            fleet=rollout.fleet,
+            approve=rollout.approve or (),
+            retry=rollout.retry or (),
+            label=rollout.label,
+            on=rollout.on,
+            wait_s=wait or 0.0,
+            quiet=quiet,
+            accept=rollout.accept or (),
+            metrics_file=metrics_file,
         )
         raise typer.Exit(roll_out(request, common, RolloutPorts()))
     if rollout.approve or rollout.accept or rollout.retry or rollout.label or rollout.on:
         raise BadUsage("--approve, --accept, --retry, --rollout and --on need a fleet file", remedy="add --fleet FILE")
     path = playbooks.playbook_path(playbook)
     metadata = run_metrics.begin(metrics_file, common, command="play", playbook=path.stem)
+    rollout_key, _ = runs.rollout_member()
     # As the first process of a pod, it would otherwise ignore SIGTERM until its run has started.
-    with interrupted_by_sigterm() if runs.rollout_member()[0] else nullcontext():
+    with interrupted_by_sigterm() if rollout_key else nullcontext():
         if common.dry_run is DryRunChoice.NONE and (earlier := member.earlier_run()):
             app = application(common, quiet=quiet, live=False)
             say(
@@ -199,26 +206,26 @@ def _play(
     quiet: bool,
 ) -> None:
     """Check the playbook, give its steps a dry run, and start its run."""
-    known, words = playbooks.read_playbook(path, variables)
+    playbook, step_args = playbooks.read_playbook(path, variables)
     line = command_line.process.line
     if line and line.settings_file:  # the commands must have the same health checks and hooks
-        known = replace(known, variables={**known.variables, "ORCHESTRATOR_CONFIG": str(line.settings_file)})
+        playbook = replace(playbook, variables={**playbook.variables, "ORCHESTRATOR_CONFIG": str(line.settings_file)})
     if not common.window:
-        common = replace(common, window=known.window)
+        common = replace(common, window=playbook.window)
     app = application(common, quiet=quiet, live=False)
-    playbooks.check_cluster(app.session.choice, known, path)
+    playbooks.check_cluster(app.session.choice, playbook, path)
     member.check_identity(app)
-    commands = {number: _command(app, known, known.tasks[number - 1], each) for number, each in words.items()}
-    title = f"play {known.name or path.stem}"
-    plan = plan_of(known, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
+    commands = {number: _command(app, playbook, playbook.tasks[number - 1], args) for number, args in step_args.items()}
+    title = f"play {playbook.name or path.stem}"
+    plan = plan_of(playbook, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
-        _dry_run_steps(app, known, commands, quiet=False)
+        _dry_run_steps(app, playbook, commands, quiet=False)
         raise typer.Exit(WORK_NEEDED)
-    steps = count(len(known.tasks), "step")
-    summary = f"Cluster {_place(app)}: {title} ({steps}{describe_risks(words.values())})"
+    steps = count(len(playbook.tasks), "step")
+    summary = f"Cluster {_cluster_name(app)}: {title} ({steps}{describe_risks(step_args.values())})"
 
     def start() -> None:
-        _dry_run_steps(app, known, commands, quiet=quiet)
+        _dry_run_steps(app, playbook, commands, quiet=quiet)
         perform.carry_out(app, plan, common.output, "finished", summary=summary, metadata=metadata)
 
     try:
@@ -230,10 +237,12 @@ def _play(
 
 def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
     """Run the failure steps if a playbook failed, and note which nodes it leaves out of service."""
-    if err.run and not isinstance(err, Interrupted):
+    if not err.run:
+        return
+    if not isinstance(err, Interrupted):
         for failed in after_failure.run(plan, err.run, str(err), app.session.choice, quiet=quiet):
             err.add_note(failed)
-    for cordoned in cordoned_by_commands(app, err.run) if err.run else ():
+    for cordoned in cordoned_by_commands(app, err.run):
         err.add_note(f"still cordoned: {cordoned}")
 
 
@@ -249,22 +258,23 @@ def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOu
 
 def resume_rollout(_app: App, run: str, _resume_run: object) -> NoReturn:
     """Resume a rollout: call the command that started it again."""
-    words = journal.read(runs.directory(run)).meta["command"]
-    raise typer.Exit(root_command()(args=words, standalone_mode=False) or 0)
+    args = journal.read(runs.directory(run)).meta["command"]
+    raise typer.Exit(root_command()(args=args, standalone_mode=False) or 0)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a playbook: the JSON outcome, and the text."""
-    done = "as it was found"
+    json_outcome = "as it was found"
     if not outcome.previews:
-        return done, ""
-    would = "would be" if perform.suffix(app) else "was"
-    idle = all(isinstance(p.decision, Done) for p in outcome.previews)
-    undone = "Nothing" if idle else outcome.previews[0].step.node
-    what = f"{undone} {would} undone{'' if idle else '; installed packages stay'}"
+        return json_outcome, ""
+    verb = "would be" if perform.suffix(app) else "was"
+    if all(isinstance(preview.decision, Done) for preview in outcome.previews):
+        summary = f"Nothing {verb} undone"
+    else:
+        summary = f"{outcome.previews[0].step.node} {verb} undone; installed packages stay"
     cordoned = cordoned_by_commands(app, outcome.plan.of_run)
-    lines = [f"{what}. Still cordoned:", *cordoned] if cordoned else [f"{what}. Finished steps are not reverted."]
-    return done, "\n  ".join(lines)
+    lines = [f"{summary}. Still cordoned:", *cordoned] if cordoned else [f"{summary}. Finished steps are not reverted."]
+    return json_outcome, "\n  ".join(lines)
 
 
 def cordoned_by_commands(app: App, playbook: str) -> list[str]:
@@ -284,37 +294,38 @@ def _summary(path: Path) -> str:
     return path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ")
 
 
-def _place(app: App) -> str:
+def _cluster_name(app: App) -> str:
     choice = app.session.choice
     return choice.context or choice.cluster or app.session.server
 
 
 def _command(app: App, playbook: Playbook, task: Task, words: tuple[str, ...]) -> PlayCommand.Params:
     """Return a step's command, which goes to the same cluster as this one."""
-    known = options_of(words)
+    supported_flags = options_of(words)
     settings = app.settings
     flags = {"--kubeconfig": settings.kubeconfig, "--context": settings.context, "--owner": settings.owner}
     flags["--window"] = settings.window
-    connection = [f"{flag}={value}" for flag, value in flags.items() if value and flag in known]
+    connection = [f"{flag}={value}" for flag, value in flags.items() if value and flag in supported_flags]
     switches = {"--ssh": settings.ssh, "--verbose": settings.verbose}
-    connection += [flag for flag, given in switches.items() if given and flag in known]
+    connection += [flag for flag, given in switches.items() if given and flag in supported_flags]
     return PlayCommand.Params(
         name=task.name,
         when=task.when,
         variables=playbook.environment,
         words=words,
         connection=tuple(connection),
-        asks="--yes" in known,
-        can_be_quiet="--quiet" in known,
+        asks="--yes" in supported_flags,
+        can_be_quiet="--quiet" in supported_flags,
         turns_back=words[:2] in (("etcd", "restore"), ("etcd", "rebuild")),
     )
 
 
 def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, quiet: bool) -> None:
     """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
-    log, wrong = discard if quiet else say, []
+    log = discard if quiet else say
+    problems = []
     for number, task in enumerate(playbook.tasks, start=1):
-        log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN[task.when]}")
+        log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
         if task.shell and task.name != task.shell.strip():
             log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
         elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].words):
@@ -323,11 +334,11 @@ def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComm
                 with program_output(quiet=quiet) as output:
                     env = {**os.environ, **playbook.environment, STEP_PLACE: f"step{number}"}
                     code = child_process.run(argv, start=app.start_process, env=env, **output).returncode
-                    if code not in _FINE:
+                    if code not in _DRY_RUN_OK:
                         raise CommandFailed(f"{task.name}: its dry run exited with code {code}", remedy="", rc=code)
             except CommandFailed as err:
-                wrong.append(str(err))
+                problems.append(str(err))
                 if err.rc == ApiError.exit_code:  # each later step would wait for the API again
                     break
-    if wrong:
-        raise Refused("\n".join(wrong), remedy="see the output above; nothing was changed")
+    if problems:
+        raise Refused("\n".join(problems), remedy="see the output above; nothing was changed")

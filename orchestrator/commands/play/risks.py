@@ -4,15 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+#: Each risk, and the commands that have it.
+_RISKS = {
+    "hosts may reboot": {"reboot", "os-upgrade", "node run"},
+    "the control plane restarts": {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
+    "nodes are drained": {
+        "drain",
+        "reboot",
+        "os-upgrade",
+        "upgrade apply",
+        "upgrade finish",
+        "node remove",
+        "node run",
+    },
+}
+
 
 def describe_risks(commands: Iterable[Sequence[str]]) -> str:
     """Say what the commands do to hosts. The dry runs have scrolled away by the time of the question."""
-    names = {" ".join(words[:2]) for words in commands}
-    firsts = {name.partition(" ")[0] for name in names}
-    risks = {
-        "hosts may reboot": firsts & {"reboot", "os-upgrade"} or names & {"node run"},
-        "the control plane restarts": names & {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
-        "nodes are drained": firsts & {"drain", "reboot", "os-upgrade"}
-        or names & {"upgrade apply", "upgrade finish", "node remove", "node run"},
-    }
-    return "".join(f"; {risk}" for risk, found in risks.items() if found)
+    names = set()
+    for args in commands:  # a command's name is its first word, or its first two
+        names.add(" ".join(args[:1]))
+        names.add(" ".join(args[:2]))
+    return "".join(f"; {risk}" for risk, risky_commands in _RISKS.items() if names & risky_commands)

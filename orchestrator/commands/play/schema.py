@@ -50,9 +50,19 @@ def _commands(group: Any, path: tuple[str, ...]) -> Iterator[tuple[str, dict[str
     for name, command in group.commands.items():
         if not path and name in NOT_STEPS:
             continue
-        whole = " ".join((*path, name))
-        found = _commands(command, (*path, name)) if hasattr(command, "commands") else [(whole, _step(command, whole))]
-        yield from ((words, step if name in current else {**step, **_DEPRECATED}) for words, step in found)
+        full_name = " ".join((*path, name))
+        if hasattr(command, "commands"):
+            steps = dict(_commands(command, (*path, name)))
+        else:
+            steps = {full_name: _step(command, full_name)}
+        for step_name, step in steps.items():
+            yield step_name, step if name in current else {**step, **_DEPRECATED}
+
+
+def _value_schema(option: Any) -> dict[str, Any]:
+    if option.is_flag:
+        return {"type": "boolean"}
+    return _TEXTS if option.multiple else _TEXT
 
 
 def _step(command: Any, path: str) -> dict[str, Any]:
@@ -60,9 +70,8 @@ def _step(command: Any, path: str) -> dict[str, Any]:
     for parameter in command.params:
         for name in (*parameter.opts, *parameter.secondary_opts):
             if name.startswith("--") and name not in OF_PLAY and name != "--help":
-                kind = {"type": "boolean"} if parameter.is_flag else _TEXTS if parameter.multiple else _TEXT
                 about = {"description": parameter.help or ""} if is_current(name, parameter) else _DEPRECATED
-                properties[name[2:]] = {**kind, **about}
+                properties[name.removeprefix("--")] = {**_value_schema(parameter), **about}
     properties |= dict.fromkeys(argument_keys(command, path), _TEXTS)
     flags = {"type": "object", "properties": dict(sorted(properties.items())), "additionalProperties": False}
     return {"anyOf": [flags, _TEXTS, {"type": "null"}], "description": (command.help or "").partition("\n")[0]}

@@ -87,26 +87,36 @@ def install(
     your crontab. An existing schedule for the same playbook is replaced.
     """
     path = playbooks.playbook_path(playbook)
-    known, _ = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
+    parsed, _ = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
     choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
-    playbooks.check_cluster(choice, known, path)
+    playbooks.check_cluster(choice, parsed, path)
     if metrics_file:
         check_output_file(metrics_file)
     name = playbook if path == playbooks.shipped().get(playbook) else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
-    flags = [
-        *([f"--context={choice.context}"] if choice.context else []),
-        *(f"--var={text}" for text in values or ()),
-        *([f"--metrics-file={metrics_file.absolute()}"] if metrics_file else []),
-    ]
-    environment = {variable: os.environ[variable] for variable in _LOGIN_VARIABLES if variable in os.environ}
-    if choice.files:
-        environment["KUBECONFIG"] = os.pathsep.join(str(file.absolute()) for file in choice.files)
-    if settings := named_settings(ctx):
-        environment["ORCHESTRATOR_CONFIG"] = str(settings.absolute())
+    flags = [f"--context={choice.context}"] if choice.context else []
+    flags += [f"--var={text}" for text in values or ()]
+    if metrics_file:
+        flags.append(f"--metrics-file={metrics_file.absolute()}")
+    environment = _job_environment(choice.files, named_settings(ctx))
     refuse_cache(Path(sys.prefix))
     # -P: a directory `orchestrator` in the working directory is not the program.
     argv = (sys.executable, "-P", "-m", "orchestrator", "play", name, *flags, WAIT, "--yes", "--quiet")
-    job = Job(name, at, argv, str(Path.cwd()), environment)
+    job = Job(playbook=name, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
+    _install_job(job, dry_run)
+
+
+def _job_environment(kubeconfig_files: Sequence[Path], settings: Path | None) -> dict[str, str]:
+    """Return the variables with which a scheduled run finds the same files as this one."""
+    environment = {variable: os.environ[variable] for variable in _LOGIN_VARIABLES if variable in os.environ}
+    if kubeconfig_files:
+        environment["KUBECONFIG"] = os.pathsep.join(str(file.absolute()) for file in kubeconfig_files)
+    if settings:
+        environment["ORCHESTRATOR_CONFIG"] = str(settings.absolute())
+    return environment
+
+
+def _install_job(job: Job, dry_run: DryRunChoice) -> None:
+    """Install a job with the first scheduler that is available, and show the result."""
     schedulers = _schedulers()
     scheduler = next((scheduler for scheduler in schedulers if scheduler.available()), None)
     if scheduler is None:
@@ -114,18 +124,18 @@ def install(
             "neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo"
         )
     files = scheduler.files(job)
-    text = "\n".join(f"# {place}\n{content}" for place, content in files.items())
+    text = "\n".join(f"# {location}\n{content}" for location, content in files.items())
     if dry_run is not DryRunChoice.NONE:
         write(text)
         raise typer.Exit(WORK_NEEDED)
     replace_schedule(job, scheduler, [other for other in schedulers if other is not scheduler])
-    write("".join(f"wrote {place}\n" for place in files))
+    write("".join(f"wrote {location}\n" for location in files))
     for schedule in scheduler.scheduled():
-        if schedule.playbook == name:
+        if schedule.playbook == job.playbook:
             write(f"next: {schedule.next}\n")
     if hint := scheduler.hint():
         say(hint)
-    if isinstance(scheduler, Systemd) and (times := weekly(at)):  # cron catches up on a skipped time
+    if isinstance(scheduler, Systemd) and (times := weekly(job.at)):  # cron catches up on a skipped time
         _warn_if_skipped(times)
 
 
@@ -166,27 +176,28 @@ def manifest(
     Nothing is sent to the cluster: pipe the output to `kubectl apply -f -`.
     """
     path = playbooks.playbook_path(playbook)
-    known, commands = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
+    parsed, commands = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
     choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
-    playbooks.check_cluster(choice, known, path)
+    playbooks.check_cluster(choice, parsed, path)
     times = weekly(at)
     if times is None:
         raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'")
     if time_zone not in available_timezones():
         raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
-    settings, root = LocalSettings.read(named_settings(ctx)), ctx.find_root().command
+    settings = LocalSettings.read(named_settings(ctx))
+    root = ctx.find_root().command
     job = PodJob(
         playbook=path.name,
         text=read_text(path, kind="playbook", remedy=""),
-        commands=tuple(_with_drain_settings(words, settings, root) for words in commands.values()),
+        commands=tuple(_with_drain_settings(args, settings, root) for args in commands.values()),
         variables=tuple(values or ()),
         times=times,
         time_zone=time_zone,
         image=image,
         namespace=namespace,
         # In the pod, the API server has a different address.
-        cluster=(choice.context or choice.cluster, known.cluster if "://" in known.cluster else choice.cluster),
-        reaches_hosts=any("--ssh" in option_names(find_command(root, words)[0]) for words in commands.values()),
+        cluster=(choice.context or choice.cluster, parsed.cluster if "://" in parsed.cluster else choice.cluster),
+        reaches_hosts=any("--ssh" in option_names(find_command(root, args)[0]) for args in commands.values()),
         secrets=tuple(secret or ()),
         settings=settings.without_secrets(),
         storage_class=storage_class,
@@ -211,7 +222,7 @@ def show(
     Root's timers are listed for every user.
     """
     listed = [schedule for scheduler in visible_to(os.geteuid()) for schedule in scheduler.scheduled()]
-    rows = ((each.playbook, each.at, each.next, each.last or "?", each.place) for each in listed)
+    rows = ((each.playbook, each.at, each.next, each.last or "?", each.location) for each in listed)
     table = columns(("PLAYBOOK", "AT", "NEXT", "LAST", "IN"), rows, optional=("IN", "AT"), wide=output is Width.WIDE)
     write("\n".join(table) + "\n" if listed else "no schedules yet\n")
 
@@ -225,9 +236,9 @@ def show(
 def remove(playbook: Playbook) -> None:
     """Remove a playbook's schedule. Other timers and crontab lines are not changed."""
     names = {playbook, os.path.abspath(playbook)}  # noqa: PTH100  as above
-    known = {schedule.playbook for scheduler in _schedulers() for schedule in scheduler.scheduled()}
-    if not names & known:
-        names = {name for name in known if Path(name).stem == playbook}
+    scheduled = {schedule.playbook for scheduler in _schedulers() for schedule in scheduler.scheduled()}
+    if not names & scheduled:
+        names = {name for name in scheduled if Path(name).stem == playbook}
         if len(names) > 1:
             raise BadUsage(f"{playbook} matches {' and '.join(sorted(names))}", remedy="pass one of these paths")
     removed = _remove(_schedulers(), *names)
@@ -267,16 +278,16 @@ def _describe_settings(settings: LocalSettings) -> None:
         say(f"warning: {warning}")
 
 
-def _with_drain_settings(words: tuple[str, ...], settings: LocalSettings, root: Any) -> tuple[str, ...]:
+def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: Any) -> tuple[str, ...]:
     """Add the drain settings that a step does not override as flags, because permissions are derived from flags."""
-    step, path = find_command(root, words)
-    given = {word.partition("=")[0] for word in words}
+    step, path = find_command(root, args)
+    given = {arg.partition("=")[0] for arg in args}
     flags = []
     for option in step.params:
         if option.envvar not in DRAIN_VARIABLES.values() or given & {*option.opts, *option.secondary_opts}:
             continue
         flags += [f"{option.opts[0]}={each}" for each in settings.listed(option.envvar)]
-    return (*path, *flags, *words[len(path) :])
+    return (*path, *flags, *args[len(path) :])
 
 
 def _warn_if_skipped(times: Window) -> None:
@@ -290,7 +301,7 @@ def _warn_if_skipped(times: Window) -> None:
 
 def visible_to(user: int) -> tuple[Scheduler, ...]:
     """Return the schedulers that a user can see, including root's timers: people rarely check those as root."""
-    return (Systemd.of_system(), *_schedulers()) if user else _schedulers()
+    return _schedulers() if user == 0 else (Systemd.of_system(), *_schedulers())
 
 
 def _schedulers() -> tuple[Systemd, Cron]:
@@ -309,10 +320,9 @@ def replace_schedule(job: Job, scheduler: Scheduler, others: Sequence[Scheduler]
 
 def _remove(schedulers: Sequence[Scheduler], *names: str) -> list[str]:
     """Remove the schedules of a playbook. Return what was deleted."""
-    return [
-        line
-        for scheduler in schedulers
-        for schedule in scheduler.scheduled()
-        if schedule.playbook in names
-        for line in scheduler.remove(schedule)
-    ]
+    deleted: list[str] = []
+    for scheduler in schedulers:
+        for schedule in scheduler.scheduled():
+            if schedule.playbook in names:
+                deleted += scheduler.remove(schedule)
+    return deleted

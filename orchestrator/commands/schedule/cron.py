@@ -18,9 +18,10 @@ from orchestrator.errors import BadUsage, Refused
 
 #: The end of each of our lines; the shell treats it as a comment.
 _MARK = " # scheduled by orchestrator: "
-_OURS = re.compile(rf"(\d+) (\d+) \* \* (\S+) .*{_MARK}(.+)")
+#: One of our lines. The groups are the minute, the hour, the days of the week, and the playbook.
+_SCHEDULE_LINE = re.compile(rf"(\d+) (\d+) \* \* (\S+) .*{_MARK}(.+)")
 #: What `crontab -l` prints if there is no crontab: on Debian and Red Hat, and with BusyBox.
-_NONE = re.compile(r"no crontab for|No such file or directory")
+_NO_CRONTAB = re.compile(r"no crontab for|No such file or directory")
 
 
 #: Source: crontab(5) of cronie, the cron of Fedora, Red Hat and Arch: the zone of all lines below. Others ignore it.
@@ -49,7 +50,7 @@ class Cron:
             )
         variables = [f"{name}={value}" for name, value in job.environment.items()]
         command = f"cd {shlex.quote(job.directory)} && {shlex.join(['env', *variables, *job.argv])}"
-        command = command.replace("%", r"\%") + _end(job.playbook)
+        command = command.replace("%", r"\%") + _line_suffix(job.playbook)
         if len(os.fsencode(command)) > _MAX_BYTES:
             path = os.pathsep.join(["/usr/local/bin", "/usr/bin", "/bin", str(Path(job.argv[0]).parent)])
             raise BadUsage(
@@ -60,29 +61,36 @@ class Cron:
 
     def install(self, job: Job) -> None:
         """Write the line of a schedule into the crontab, replacing any older one for the same playbook."""
-        lines = [line for line in self._lines() if not line.endswith(_end(job.playbook))]
+        lines = [line for line in self._lines() if not line.endswith(_line_suffix(job.playbook))]
         # The line uses the machine's time zone, so it goes above any CRON_TZ setting.
-        at = next((place for place, line in enumerate(lines) if _ZONE.fullmatch(line.rstrip("\n"))), len(lines))
-        check("crontab", "-", stdin="".join([*lines[:at], *self.files(job).values(), *lines[at:]]))
+        position = next((index for index, line in enumerate(lines) if _ZONE.fullmatch(line.rstrip("\n"))), len(lines))
+        check("crontab", "-", stdin="".join([*lines[:position], *self.files(job).values(), *lines[position:]]))
 
     def scheduled(self) -> tuple[Scheduled, ...]:
         """Return the schedules that are installed."""
-        found, zone = [], _zone("")
+        schedules = []
+        zone = _zone("")
         for line in (self._read() or "").split("\n"):
-            if other := _ZONE.fullmatch(line):
-                zone = _zone(other[1])
-            if ours := _OURS.fullmatch(line):
-                minute, hour, numbers, playbook = ours.groups()
-                days = sorted((int(day) - 1) % 7 for day in numbers.split(",") if day != "*")
-                at = f"{','.join(DAYS[day] for day in days) or 'daily'} {int(hour):02}:{int(minute):02}"
-                times = replace(local, zone=zone) if (local := weekly(at)) else None
-                then = f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}" if times else ""
-                found.append(Scheduled(playbook.replace(r"\%", "%"), at, then, "", "crontab"))
-        return tuple(found)
+            if zone_setting := _ZONE.fullmatch(line):
+                zone = _zone(zone_setting[1])
+            if ours := _SCHEDULE_LINE.fullmatch(line):
+                schedules.append(self._parse_schedule(ours, zone))
+        return tuple(schedules)
+
+    def _parse_schedule(self, line: re.Match[str], zone: tzinfo | None) -> Scheduled:
+        minute, hour, weekdays, playbook = line.groups()
+        days = sorted((int(day) - 1) % 7 for day in weekdays.split(",") if day != "*")  # `DAYS` starts on Monday
+        day_names = ",".join(DAYS[day] for day in days) or "daily"
+        at = f"{day_names} {int(hour):02}:{int(minute):02}"
+        next_run = ""
+        if local_times := weekly(at):
+            times = replace(local_times, zone=zone)
+            next_run = f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}"
+        return Scheduled(playbook=playbook.replace(r"\%", "%"), at=at, next=next_run, last="", location="crontab")
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
         """Delete the line of a schedule. Return what was deleted."""
-        end = _end(schedule.playbook)
+        end = _line_suffix(schedule.playbook)
         lines = self._lines()
         check("crontab", "-", stdin="".join(line for line in lines if not line.endswith(end)))
         return tuple(f"deleted from the crontab: {line.rstrip()}" for line in lines if line.endswith(end))
@@ -101,7 +109,7 @@ class Cron:
     def _read(self) -> str | None:
         """Return the crontab; "" if there is none yet, and None if it cannot be read."""
         listed = run("crontab", "-l")
-        if listed.returncode and not _NONE.search(listed.stderr):
+        if listed.returncode and not _NO_CRONTAB.search(listed.stderr):
             return None
         return "" if listed.returncode else listed.stdout
 
@@ -123,6 +131,6 @@ def cron_times(times: Window) -> str:
     return f"{times.opens.minute} {times.opens.hour} * * {days if len(times.days) < len(DAYS) else '*'}"
 
 
-def _end(playbook: str) -> str:
+def _line_suffix(playbook: str) -> str:
     """Return the end of a playbook's line. Source: crontab(5): `%` ends the command unless it is escaped."""
     return f"{_MARK}{playbook}\n".replace("%", r"\%")

@@ -14,6 +14,7 @@ from orchestrator.errors import BadUsage
 EXAMPLE = "daily 03:00"
 #: Schedules for the same hour, and missed ones that start after a boot, run one after another.
 WAIT = "--wait=6h"
+#: Optional days, and then a time such as `10pm`, `10:30pm` or `22:30`.
 _WEEKLY = re.compile(r"([a-z, -]*?)\s*(\d{1,2}(?::\d{2})?\s*[ap]m|\d{1,2}:\d{2})", re.IGNORECASE)
 #: A cron expression whose five fields mean a time on days of the week.
 _CRON = re.compile(r"(\d{1,2})\s+(\d{1,2})\s+\*\s+\*\s+(\*|[\w,-]+)")
@@ -45,7 +46,7 @@ class Scheduled:
     at: str  # the times
     next: str  # when it runs next; "" if that is not known
     last: str  # the result and time of its last run; "" if that is not known
-    place: str  # the file that has the schedule
+    location: str  # the path of the timer, or `crontab`
 
 
 def weekly(at: str) -> Window | None:
@@ -54,9 +55,10 @@ def weekly(at: str) -> Window | None:
     The window begins at that time on these days, by the local clock.
     """
     if cron := _CRON.fullmatch(at.strip()):
+        minute, hour, weekdays = cron.groups()
         # Source: crontab(5): 0 and 7 are Sunday.
-        days = re.sub(r"\b[0-7]\b", lambda day: DAYS[(int(day[0]) - 1) % 7], cron[3]).replace("*", "daily")
-        at = f"{days} {cron[2]}:{int(cron[1]):02}"
+        days = re.sub(r"\b[0-7]\b", lambda day: DAYS[(int(day[0]) - 1) % 7], weekdays).replace("*", "daily")
+        at = f"{days} {hour}:{int(minute):02}"
     match = _WEEKLY.fullmatch(at.strip())
     try:
         return window.parse(f"{match[1]} {match[2]}-24:00") if match else None

@@ -30,9 +30,9 @@ from orchestrator.output.manifests import as_yaml
 #: The Secret with `id_ed25519`, `known_hosts` and `config`, as in `~/.ssh`.
 SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secret
 #: Source: Kubernetes `validation/cronjob.go`: a Job's name is that of its CronJob with 11 more characters, at most 63.
-_LONGEST_NAME = 52
+_MAX_NAME_LENGTH = 52
 #: After this time the Job fails. Otherwise a pod that can never start would silently block all later Jobs.
-_LONGEST_S = 12 * 3600
+_JOB_DEADLINE_S = 12 * 3600
 #: Commands that would kill their own pod: they drain every node, or replace the objects of the cluster.
 _KILL_THEIR_POD: Mapping[tuple[str, ...], str] = {
     ("upgrade", "apply"): "drains every node, including the one that its pod runs on",
@@ -78,7 +78,7 @@ class PodJob:
     def name(self) -> str:
         """The name of the objects. Source: Kubernetes, "Object Names and IDs": lower-case letters, digits and `-`."""
         stem = re.sub(r"[^a-z0-9]+", "-", PurePath(self.playbook).stem.lower())
-        return stem[:_LONGEST_NAME].strip("-") or "playbook"
+        return stem[:_MAX_NAME_LENGTH].strip("-") or "playbook"
 
 
 def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
@@ -87,21 +87,21 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
     The namespace is not among them: `kubectl delete -f` would delete everything in it.
     """
     drained = _drained_nodes(job.commands)
-    named = {"name": job.name, "namespace": job.namespace}
+    metadata = {"name": job.name, "namespace": job.namespace}
     return (
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": named},
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata},
         *_roles(job),
-        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": named, "data": _files(job)},
+        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": _files(job)},
         {
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
-            "metadata": named,
+            "metadata": metadata,
             "spec": claim_spec(job.storage_class),
         },
         {
             "apiVersion": "batch/v1",
             "kind": "CronJob",
-            "metadata": named,
+            "metadata": metadata,
             "spec": {
                 "schedule": cron_times(job.times),
                 "timeZone": job.time_zone,
@@ -110,7 +110,7 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
                 "jobTemplate": {
                     "spec": {
                         "backoffLimit": 0,
-                        "activeDeadlineSeconds": _LONGEST_S,
+                        "activeDeadlineSeconds": _JOB_DEADLINE_S,
                         "template": {"spec": _pod(job, drained)},
                     }
                 },
@@ -123,16 +123,16 @@ def _drained_nodes(commands: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
     """Return the nodes that the playbook drains. Its pod may run on none of them."""
     remedy = f"schedule it on a machine outside the cluster: {suggest.orchestrator('schedule install --help')}"
     drained: list[str] = []
-    for words in commands:
+    for args in commands:
         for command, why in _KILL_THEIR_POD.items():
-            if words[: len(command)] == command:
+            if args[: len(command)] == command:
                 raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {why}", remedy=remedy)
-        if words[0] == "drain":
-            if any(word == "--all" or word.startswith("--selector") for word in words):
+        if args[0] == "drain":
+            if any(arg == "--all" or arg.startswith("--selector") for arg in args):
                 raise Refused(
                     "`drain` with --all or a selector could evict its own pod", remedy=f"name the nodes, or {remedy}"
                 )
-            drained += [re.sub(r"^nodes?/", "", name) for name in words[1:] if not name.startswith("--")]
+            drained += [re.sub(r"^nodes?/", "", name) for name in args[1:] if not name.startswith("--")]
     return tuple(dict.fromkeys(drained))
 
 
@@ -143,7 +143,9 @@ def _roles(job: PodJob) -> Iterator[dict[str, Any]]:
     name = f"orchestrator:{job.namespace}:{job.name}"
     for namespace in sorted({rule.namespace for rule in wanted}):
         kind = "Role" if namespace else "ClusterRole"
-        metadata = {"name": name, **({"namespace": namespace} if namespace else {})}
+        metadata = {"name": name}
+        if namespace:
+            metadata["namespace"] = namespace
         api = "rbac.authorization.k8s.io"
         rules = permissions.policy_rules(rule for rule in wanted if rule.namespace == namespace)
         yield {"apiVersion": f"{api}/v1", "kind": kind, "metadata": metadata, "rules": rules}
@@ -189,7 +191,8 @@ def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
         secrets=job.secrets,
         settings=job.settings,
     )
-    return {"serviceAccountName": job.name, **(_elsewhere(drained) if drained else {}), **pod_spec(pod)}
+    scheduling = _avoid_nodes(drained) if drained else {}
+    return {"serviceAccountName": job.name, **scheduling, **pod_spec(pod)}
 
 
 def _environment(job: PodJob) -> dict[str, str]:
@@ -201,7 +204,7 @@ def _environment(job: PodJob) -> dict[str, str]:
     }
 
 
-def _elsewhere(nodes: Sequence[str]) -> dict[str, Any]:
+def _avoid_nodes(nodes: Sequence[str]) -> dict[str, Any]:
     """Keep the pod off these nodes. If they are all workers, it runs on a control plane node."""
     # Source: Kubernetes API, NodeSelectorTerm: `matchFields` accepts one value each.
     fields = [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in nodes]

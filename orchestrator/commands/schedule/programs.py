@@ -8,21 +8,24 @@ from subprocess import CompletedProcess
 from orchestrator import child_process
 from orchestrator.errors import CommandFailed
 
+#: The exit code for a missing program, as in a shell.
+NOT_FOUND = 127
+
 
 def run(*argv: str, stdin: str = "") -> CompletedProcess[str]:
     """Run a program, with English messages. If it is missing or not executable, the exit code is 127."""
     try:
         env = {**os.environ, "LC_ALL": "C"}
-        done = child_process.run(argv, capture_output=True, input=os.fsencode(stdin), env=env)
+        result = child_process.run(argv, capture_output=True, input=os.fsencode(stdin), env=env)
     except (FileNotFoundError, PermissionError):  # after `su`, PATH may contain root's directories
-        return CompletedProcess(argv, 127, "", f"{argv[0]}: command not found")
+        return CompletedProcess(argv, NOT_FOUND, "", f"{argv[0]}: command not found")
     # Bytes that are not valid UTF-8 are preserved.
-    return CompletedProcess(argv, done.returncode, os.fsdecode(done.stdout), os.fsdecode(done.stderr))
+    return CompletedProcess(argv, result.returncode, os.fsdecode(result.stdout), os.fsdecode(result.stderr))
 
 
 def check(*argv: str, stdin: str = "") -> None:
     """Run a program that has to succeed."""
-    done = run(*argv, stdin=stdin)
-    if done.returncode:
-        why = " ".join(done.stderr.split()) or f"exit code {done.returncode}"
+    result = run(*argv, stdin=stdin)
+    if result.returncode:
+        why = " ".join(result.stderr.split()) or f"exit code {result.returncode}"
         raise CommandFailed(f"`{' '.join(argv)}` failed: {why}", remedy="fix that, then try again")

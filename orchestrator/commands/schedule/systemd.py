@@ -11,7 +11,7 @@ from pathlib import Path
 
 from orchestrator import suggest
 from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, weekly
-from orchestrator.commands.schedule.programs import check, run
+from orchestrator.commands.schedule.programs import NOT_FOUND, check, run
 from orchestrator.engine.window import DAYS, Window
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.paths import replace_file, user_directory
@@ -81,52 +81,53 @@ class Systemd:
     def files(self, job: Job) -> dict[str, str]:
         """Return the files of a schedule by their paths."""
         stem = self._directory / (_PREFIX + re.sub(r"[^A-Za-z0-9_.-]", "-", Path(job.playbook).stem))
-        service, timer = Path(f"{stem}.service"), Path(f"{stem}.timer")
+        service = Path(f"{stem}.service")
+        timer = Path(f"{stem}.timer")
         for path in (service, timer):
-            if path.exists() and _value(path, "Description") != _DESCRIPTION + job.playbook:
+            if path.exists() and _unit_value(path, "Description") != _DESCRIPTION + job.playbook:
                 raise Refused(
                     f"{path} already exists, and is not for {job.playbook}",
                     remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
                 )
-        description = _plain(_DESCRIPTION + job.playbook)
+        description = _escape_percent(_DESCRIPTION + job.playbook)
         variables = (f"Environment={_quoted(f'{name}={value}')}" for name, value in job.environment.items())
         # Source: systemd.service(5), "Command lines": `$` begins a variable in arguments, not in the program's path.
-        argv = (job.argv[0], *(word.replace("$", "$$") for word in job.argv[1:]))
+        argv = (job.argv[0], *(arg.replace("$", "$$") for arg in job.argv[1:]))
         text = _SERVICE.format(
             description=description,
-            directory=_plain(job.directory),
+            directory=_escape_percent(job.directory),
             environment="\n".join(variables),
             command=" ".join(map(_quoted, argv)),
         )
         return {
             str(service): _MARK + text,
-            str(timer): _MARK + _TIMER.format(description=description, calendar=_plain(_calendar(job.at))),
+            str(timer): _MARK + _TIMER.format(description=description, calendar=_escape_percent(_calendar(job.at))),
         }
 
     def install(self, job: Job) -> None:
         """Write the files of a schedule, and start its timer. If that fails, an older schedule stays."""
         files = {Path(path): text.encode() for path, text in self.files(job).items()}
-        before = {path: path.read_bytes() if path.exists() else None for path in files}
+        old_files = {path: path.read_bytes() if path.exists() else None for path in files}
         _, timer = files
         try:
             self._write(files)
             check(*self._systemctl, "daemon-reload")
-            if before[timer]:
+            if old_files[timer]:
                 check(*self._systemctl, "stop", timer.name)
                 self._forget_last_run(timer)
             check(*self._systemctl, "enable", "--now", timer.name)
         except BaseException as err:
-            self._put_back(before, timer, err)
+            self._restore(old_files, timer, err)
             raise
 
-    def _put_back(self, before: Mapping[Path, bytes | None], timer: Path, err: BaseException) -> None:
+    def _restore(self, old_files: Mapping[Path, bytes | None], timer: Path, err: BaseException) -> None:
         """Restore the files from before, and the state of their timer."""
-        if not before[timer]:
+        if not old_files[timer]:
             run(*self._systemctl, "disable", "--now", timer.name)
-        self._write(before)
+        self._write(old_files)
         run(*self._systemctl, "daemon-reload")
         start = (*self._systemctl, "enable", "--now", timer.name)
-        if before[timer] and run(*start).returncode:
+        if old_files[timer] and run(*start).returncode:
             err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
 
     def _write(self, files: Mapping[Path, bytes | None]) -> None:
@@ -149,41 +150,45 @@ class Systemd:
 
     def scheduled(self) -> tuple[Scheduled, ...]:
         """Return the schedules that are installed."""
-        found = []
+        schedules = []
         for path in sorted(self._directory.glob(f"{_PREFIX}*.timer")):
-            if playbook := _value(path, "Description").removeprefix(_DESCRIPTION):
+            if playbook := _unit_value(path, "Description").removeprefix(_DESCRIPTION):
                 shown = run(*self._systemctl, "show", "--property=NextElapseUSecRealtime", "--value", path.name)
-                at, last = _value(path, "OnCalendar"), self._last(path.with_suffix(".service"))
-                found.append(Scheduled(playbook, at, shown.stdout.strip(), last, str(path)))
-        return tuple(found)
+                at = _unit_value(path, "OnCalendar")
+                last = self._last_result(path.with_suffix(".service"))
+                schedules.append(Scheduled(playbook, at, shown.stdout.strip(), last, str(path)))
+        return tuple(schedules)
 
-    def _last(self, service: Path) -> str:
+    def _last_result(self, service: Path) -> str:
         """Return a service's last result since this machine booted. Source: org.freedesktop.systemd1(5)."""
         shown = run(*self._systemctl, "show", "--property=Result,ExecMainExitTimestamp", service.name)
-        known = dict(line.split("=", 1) for line in shown.stdout.splitlines() if "=" in line)
-        ended = known.get("ExecMainExitTimestamp", "")
-        failed = known.get("Result", "success") != "success"
-        return f"{'failed' if failed else 'ok'} {ended}".strip() if failed or ended else ""
+        properties = dict(line.split("=", 1) for line in shown.stdout.splitlines() if "=" in line)
+        ended = properties.get("ExecMainExitTimestamp", "")
+        if properties.get("Result", "success") != "success":
+            return f"failed {ended}".strip()
+        return f"ok {ended}".strip() if ended else ""
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
         """Stop a timer, and delete its files. Return what was done. A running playbook continues."""
-        timer = Path(schedule.place)
+        timer = Path(schedule.location)
         check(*self._systemctl, "disable", "--now", timer.name)
         self._forget_last_run(timer)
         paths = (timer.with_suffix(".service"), timer)
         for path in paths:
             path.unlink(missing_ok=True)
         check(*self._systemctl, "daemon-reload")
-        own = Path(f"{paths[0]}.d")
-        kept = (f"kept {own}, which `systemctl edit` wrote",) if own.is_dir() else ()
-        return (*(f"deleted {path}" for path in paths), *kept)
+        messages = [f"deleted {path}" for path in paths]
+        drop_in_directory = timer.with_suffix(".service.d")
+        if drop_in_directory.is_dir():
+            messages.append(f"kept {drop_in_directory}, which `systemctl edit` wrote")
+        return tuple(messages)
 
     def hint(self) -> str:
         """Return what else is needed for the timers to run, or ""."""
         if not self._user:
             return home_hint(Path(sys.executable))
-        lingers = ("loginctl", "show-user", str(os.geteuid()), "--property=Linger", "--value")
-        if run(*lingers).stdout.strip() == "yes":
+        linger_query = ("loginctl", "show-user", str(os.geteuid()), "--property=Linger", "--value")
+        if run(*linger_query).stdout.strip() == "yes":
             return ""
         return "The timer only runs while you are logged in. To change that, run `loginctl enable-linger`."
 
@@ -197,7 +202,7 @@ def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) ->
     return f"SELinux may keep systemd from starting {program} (203/EXEC). Install it under /opt instead."
 
 
-def _value(path: Path, key: str) -> str:
+def _unit_value(path: Path, key: str) -> str:
     """Return a value of one of our files; "" if the file is not ours."""
     text = path.read_text(encoding="utf-8", errors="replace")
     match = re.search(rf"^{key}=(.*)$", text, re.MULTILINE) if text.startswith(_MARK) else None
@@ -208,7 +213,7 @@ def _calendar(at: str) -> str:
     if times := weekly(at):
         return on_calendar(times)
     checked = run("systemd-analyze", "calendar", at)
-    if checked.returncode not in (0, 127):
+    if checked.returncode not in (0, NOT_FOUND):
         raise BadUsage(
             f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms"
         )
@@ -223,9 +228,9 @@ def on_calendar(times: Window) -> str:
 
 def _quoted(text: str) -> str:
     """Quote one item. Source: systemd.syntax(7), "Quoting"."""
-    return '"' + _plain(text).replace('"', '\\"') + '"'
+    return '"' + _escape_percent(text).replace('"', '\\"') + '"'
 
 
-def _plain(text: str) -> str:
+def _escape_percent(text: str) -> str:
     """Escape `%`, which would begin a specifier. Source: systemd.unit(5), "Specifiers"."""
     return text.replace("%", "%%")

@@ -23,9 +23,9 @@ from orchestrator.commands.play.risks import describe_risks
 from orchestrator.commands.play.rollout import intake, notifications, output, prepare
 from orchestrator.commands.play.rollout.model import ClusterRun, FleetRollout, RunExecutor, RunState, rollout_key
 from orchestrator.commands.play.rollout.own_journal import open_journal
-from orchestrator.commands.play.rollout.ports import RolloutPorts, passed_on
+from orchestrator.commands.play.rollout.ports import RolloutPorts, inherited_flags
 from orchestrator.commands.play.rollout.proof import for_run
-from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile, locked_record, own_home
+from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile, journal_location, locked_record
 from orchestrator.commands.play.rollout.schema import RolloutResult, RolloutRow
 from orchestrator.commands.play.rollout.sharing import SharedRecords, find_key
 from orchestrator.commands.play.rollout.stages import StageRunner
@@ -44,7 +44,11 @@ from orchestrator.text import names, without_passwords
 from orchestrator.yaml_file import near
 
 #: With `--wait`: the time between two rounds, as a share of the time waited so far, and its limits.
-_PAUSE_SHARE, _SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.2, 1.0, 60.0
+_PAUSE_SHARE = 0.2
+_MIN_PAUSE_S = 1.0
+_MAX_PAUSE_S = 60.0
+#: How often a pause checks for a request to stop.
+_STOP_POLL_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +107,9 @@ def _check_request(fleet: Fleet, request: RolloutRequest) -> None:
 
 def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tuple[FleetRollout, str]:
     """Return the rollout, and what its commands do to hosts."""
-    playbook, variables, fleet_file = request.playbook, request.variables, request.fleet.resolve()
+    playbook = request.playbook
+    variables = request.variables
+    fleet_file = request.fleet.resolve()
     path = playbooks.playbook_path(playbook).resolve()
     # A built-in playbook has another path after each installation.
     name = playbook if playbook in playbooks.shipped() and not Path(playbook).is_file() else str(path)
@@ -119,19 +125,26 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
         "--window": common.window,
         "--metrics-file": request.metrics_file and request.metrics_file.absolute(),
     }
-    words = ["play", name, *(f"--var={text}" for text in assignments), *passed_on(common)]
-    words += [f"{option}={value}" for option, value in options.items() if value]
+    args = ["play", name, *(f"--var={text}" for text in assignments), *inherited_flags(common)]
+    args += [f"{option}={value}" for option, value in options.items() if value]
     details = ", ".join(filter(None, (request.label, *assignments)))
     title = f"roll out {path.stem}" + (f" ({without_passwords(details)})" if details else "")
     key = rollout_key(name, fleet_file, variables, request.label)
     rollout = FleetRollout(
-        key, title, path, clusters, fleet.stages, tuple(words), request.on,
-        request=rollout_key(path.name, Path(fleet_file.name), variables, request.label), is_built_in=name != str(path),
-    )  # fmt: skip
+        key=key,
+        title=title,
+        playbook=path,
+        clusters=clusters,
+        stages=fleet.stages,
+        command=tuple(args),
+        on=request.on,
+        request=rollout_key(path.name, Path(fleet_file.name), variables, request.label),
+        is_built_in=name != str(path),
+    )
     return rollout, describe_risks(commands)
 
 
-def _stopping_text(stop: Stop) -> None:
+def _announce_stop(stop: Stop) -> None:
     notice("stopping now" if stop.hard else "stopping: no new cluster is started; local runs finish their current step")
 
 
@@ -157,11 +170,12 @@ class _RolloutCall:
     def preview(self, risks: str) -> int:
         """Give each cluster that has not started a dry run, and show the stages."""
         self.shared.read()
-        records, found = self.file.record.clusters, self.executor.states()
+        records = self.file.record.clusters
+        reported_runs = self.executor.states()
         standing = Standing({})
         for name, cluster in self.rollout.clusters.items():
             record = records.get(name) or ClusterRecord(identity="")
-            unfinished = found.get(for_run(cluster, record).run_name, ClusterRun())
+            unfinished = reported_runs.get(for_run(cluster, record).run_name, ClusterRun())
             standing.runs[name] = ClusterRun(RunState.FINISHED, record.run) if record.finished else unfinished
         pending = [name for name, run in standing.runs.items() if run.state is RunState.PENDING]
         prepare.refuse_duplicates(self._plan(pending, verbose=True))
@@ -173,9 +187,10 @@ class _RolloutCall:
 
     def plan_new_clusters(self, risks: str) -> None:
         """Plan the clusters that the rollout does not know yet or that have changed, and store the operator's flags."""
-        record, rollout = self.file.record, self.rollout
+        record = self.file.record
+        rollout = self.rollout
         self._refuse_other_executor()
-        intake.migrate(record, rollout, own_home(rollout), self._owner)
+        intake.migrate(record, rollout, journal_location(rollout), self._owner)
         if not self._is_finished():
             self.shared.read()
         if self.request.approve and not record.clusters:
@@ -223,52 +238,72 @@ class _RolloutCall:
 
     def carry_out(self) -> int:
         """Advance the rollout, and again for up to `--wait` while it only has to wait or is unhealthy."""
-        clock, wait_s = self.ports.clock, self.request.wait_s
+        clock = self.ports.clock
+        wait_s = self.request.wait_s
         meta = {
             "owner": self._owner,
             "command": self.rollout.command,
             runs.MACHINE: runs.machine(),
             runs.ROLLOUT: (self.rollout.key, ""),
         }
-        with open_journal(self.rollout, self.file, meta, clock.wall) as own, stopping(_stopping_text) as stop:
-            detach(own.run, self.common.output)
+        with (
+            open_journal(self.rollout, self.file, meta, clock.wall) as rollout_journal,
+            stopping(_announce_stop) as stop,
+        ):
+            detach(rollout_journal.run, self.common.output)
             began = clock.now()
-            standing, result = self._advance(own, stop, self.request.retry)
+            standing, result = self._advance(rollout_journal, stop, self.request.retry)
             while result.state in ("waiting", "unhealthy") and (waited_s := clock.now() - began) < wait_s:
-                pause_s = min(max(_SHORTEST_PAUSE_S, _PAUSE_SHARE * waited_s), _LONGEST_PAUSE_S, wait_s - waited_s)
-                end = clock.now() + pause_s
+                pause_s = min(max(_MIN_PAUSE_S, _PAUSE_SHARE * waited_s), _MAX_PAUSE_S)
+                end = clock.now() + min(pause_s, wait_s - waited_s)
                 while clock.now() < end and not stop.soft:
-                    clock.sleep(0.2)
-                standing, result = self._advance(own, stop, ())
-        if not self.request.quiet or result.exit_code not in (0, Paused.exit_code) or not self.common.output.for_people:
-            self._show(standing, own.run, result.state)
+                    clock.sleep(_STOP_POLL_S)
+                standing, result = self._advance(rollout_journal, stop, ())
+        self._show_result(standing, result, rollout_journal.run)
+        return result.exit_code
+
+    def _show_result(self, standing: Standing, result: output.RolloutVerdict, run: str) -> None:
+        has_failed = result.exit_code not in (0, Paused.exit_code)
+        if has_failed or not self.request.quiet or not self.common.output.for_people:
+            self._show(standing, run, result.state)
             if forbidden := sorted(self.shared.forbidden):
                 roles = suggest.orchestrator("doctor --for hold --roles").plain()
                 warn(
                     f"warning: other machines cannot see or hold this rollout in {names(forbidden)}; you need: {roles}"
                 )
-            say(output.closing_lines(result, own.run))
-        return result.exit_code
+            say(output.closing_lines(result, run))
 
     def _advance(
-        self, own: journal.Journal, stop: Stop, retried: Sequence[str]
+        self, rollout_journal: journal.Journal, stop: Stop, retried: Sequence[str]
     ) -> tuple[Standing, output.RolloutVerdict]:
         """Do what is due, and record and announce the result."""
         standing = StageRunner(
-            rollout=self.rollout, executor=self.executor, file=self.file, shared=self.shared, journal=own,
-            sample_health=self.ports.sample_health, clock=self.ports.clock, stop=stop, retried=retried,
-            log=self._logger(quiet=self.request.quiet), home=own_home(self.rollout), owner=self._owner,
-        ).advance()  # fmt: skip
-        result, records = output.verdict(self.rollout, standing, stopped=stop.soft), self.file.record
+            rollout=self.rollout,
+            executor=self.executor,
+            file=self.file,
+            shared=self.shared,
+            journal=rollout_journal,
+            sample_health=self.ports.sample_health,
+            clock=self.ports.clock,
+            stop=stop,
+            retried=retried,
+            log=self._logger(quiet=self.request.quiet),
+            home=journal_location(self.rollout),
+            owner=self._owner,
+        ).advance()
+        result = output.verdict(self.rollout, standing, stopped=stop.soft)
+        records = self.file.record
         rows = output.rows_of(self.rollout, standing, records.clusters)
         for row in rows:
             record = records.clusters[row.name]
             record.rollout_state = result.state
             if row.name not in standing.elsewhere:
-                record.state, record.why = row.state, "" if standing.runs[row.name].why else row.why
-        _record_end(own, result, rows)
+                record.state = row.state
+                # Records never contain the error of a run, because it may quote a secret.
+                record.why = "" if standing.runs[row.name].why else row.why
+        _record_end(rollout_journal, result, rows)
         self._write_metrics(result.state)
-        notifications.tell_state(self.rollout, records, result, rows, standing.held)
+        notifications.notify_state(self.rollout, records, result, rows, standing.held)
         self.shared.publish()
         return standing, result
 
@@ -276,7 +311,7 @@ class _RolloutCall:
         """Announce an error that ended the call. Somebody at a terminal has just seen it."""
         self._write_metrics("refused")
         if not attended():
-            notifications.tell_refusal(
+            notifications.notify_refusal(
                 self.rollout, self.file.record, output.RolloutVerdict("refused", err.exit_code, str(err))
             )
             with suppress(OrchestratorError):  # it must not hide `err`
@@ -311,23 +346,24 @@ class _RolloutCall:
 
     def _show(self, standing: Standing, run: str | None, state: str) -> None:
         records = self.file.record.clusters
-        rows, outcome = output.rows_of(self.rollout, standing, records), output.OUTCOMES.get(state, state)
+        rows = output.rows_of(self.rollout, standing, records)
+        outcome = output.OUTCOMES.get(state, state)
         document = build(RolloutResult, run=run, outcome=outcome, clusters=rows, name=self.rollout.key, state=state)
         show(self.common.output, document, output.table(rows, records, wide=self.common.wide))
 
 
-def _record_end(own: journal.Journal, result: output.RolloutVerdict, rows: Sequence[RolloutRow]) -> None:
+def _record_end(rollout_journal: journal.Journal, result: output.RolloutVerdict, rows: Sequence[RolloutRow]) -> None:
     """Record where the rollout is, for `runs show`."""
-    if result.state in ("finished", "abandoned") and journal.read(runs.directory(own.run)).ended:
+    if result.state in ("finished", "abandoned") and journal.read(runs.directory(rollout_journal.run)).ended:
         return
     if result.state == "finished":
-        own.mark("ended", outcome="finished")
+        rollout_journal.mark("ended", outcome="finished")
         return
     details = (f"  {row.name}: {row.why}" for row in rows if row.why)
     fields = {"message": "\n".join([result.message, *details]), "remedy": result.hint, "exit_code": result.exit_code}
     if result.outcome in ("waiting", "stopped"):
-        own.mark("stopped", **fields)
+        rollout_journal.mark("stopped", **fields)
     else:
-        own.mark("failed", step=None, error=result.outcome, **fields)
+        rollout_journal.mark("failed", step=None, error=result.outcome, **fields)
     if result.state == "abandoned":
-        own.mark("released")
+        rollout_journal.mark("released")

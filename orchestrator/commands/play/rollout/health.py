@@ -29,7 +29,7 @@ _JOINING_S = 900.0
 class HealthSample:
     """The nodes, workloads and health checks of a cluster at one moment."""
 
-    problems: Mapping[str, str] = field(default_factory=dict)  # a key that stays the same -> the problem
+    problems: Mapping[str, str] = field(default_factory=dict)  # `node/NAME` or `CHECK: SUBJECT` -> the problem
     errors: tuple[str, ...] = ()  # what could not be checked
     health: ClusterHealth | None = None  # None if the user may not read pods and workloads
     watchdogs: Mapping[str, bool] = field(default_factory=dict)  # each alert check -> whether Watchdog is firing
@@ -38,7 +38,7 @@ class HealthSample:
     version: str = ""  # of the API server
     kubelets: Mapping[str, float] = field(default_factory=dict)  # version -> when its oldest node was created
 
-    def first_known(self) -> list[str]:
+    def keys_before_run(self) -> list[str]:
         """Return what to record before the cluster's run: its problems, and the Watchdogs that must keep firing."""
         return [*self.problems, *(_watchdog_key(check) for check, firing in self.watchdogs.items() if firing)]
 
@@ -60,19 +60,20 @@ class HealthSample:
         A check that was failing before the run (`known`) cannot show that the run did no harm. So it counts too, unless
         it is `accepted`. Even then, new alerts do.
         """
-        old = set(self.still_known(known))
-        new = []
+        failing_before = set(self.still_known(known))
+        failures = []
         for key, text in self.problems.items():
             is_node = key.startswith("node/")
             subject = key.removeprefix("node/").partition(": ")[0]
-            if key not in old and (subject not in accepted or subject in self.watchdogs):
-                new.append(text)
+            is_alert = subject in self.watchdogs
+            if key not in failing_before and (subject not in accepted or is_alert):
+                failures.append(text)
             elif not (is_node or ignores_known or subject in accepted):
-                new.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, subject)})")
+                failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, subject)})")
         for check, firing in self.watchdogs.items():
-            if not firing and _watchdog_key(check) in old:
-                new.append(f"{check}: {NO_WATCHDOG}")
-        return names([*self.errors, *new], MAX_PROBLEMS)
+            if not firing and _watchdog_key(check) in failing_before:
+                failures.append(f"{check}: {NO_WATCHDOG}")
+        return names([*self.errors, *failures], MAX_PROBLEMS)
 
 
 def _watchdog_key(check: str) -> str:
@@ -84,7 +85,8 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
     try:
         with connected(cluster.entry, RETRY_TIMEOUT_S, tuple(cluster.environment.items())) as connection:
             joined_by = connection.clock.wall() - _JOINING_S
-            identity, version = identity_of(connection), connection.server_info().version()
+            identity = identity_of(connection)
+            version = connection.server_info().version()
             nodes = connection.read_only.nodes()
             results = first_results(connection.read_only, cluster.checks, connection.clock.wall)
             health = None
@@ -105,9 +107,16 @@ def build_sample(
     node_problems: dict[str, str], results: Sequence[CheckResult], health: ClusterHealth | None
 ) -> HealthSample:
     """Combine what was read from a cluster."""
-    errors = (f"{r.check.name} cannot be checked: {why}" for r in results if (why := r.error or r.incomplete))
-    watchdogs = {r.check.name: r.has_watchdog for r in results if r.check.alertmanager and not r.error}
-    renamed = {
-        f"{r.check.name}: {old}": f"{r.check.name}: {new}" for r in results for old, new in r.fingerprints.items()
-    }
-    return HealthSample(node_problems | check_problems(results), tuple(errors), health, watchdogs, renamed)
+    errors = []
+    watchdogs = {}
+    renamed = {}
+    for result in results:
+        name = result.check.name
+        if why := result.error or result.incomplete:
+            errors.append(f"{name} cannot be checked: {why}")
+        if result.check.alertmanager and not result.error:
+            watchdogs[name] = result.has_watchdog
+        for fingerprint, subject in result.fingerprints.items():
+            renamed[f"{name}: {fingerprint}"] = f"{name}: {subject}"
+    problems = node_problems | check_problems(results)
+    return HealthSample(problems=problems, errors=tuple(errors), health=health, watchdogs=watchdogs, renamed=renamed)

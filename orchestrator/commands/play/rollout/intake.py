@@ -41,34 +41,46 @@ def migrate(records: RolloutRecord, rollout: FleetRollout, home: str, owner: str
             is_unchanged = record.planned == cluster.digest or rollout.is_built_in  # that changes with the release
             record.change = cluster.change if is_unchanged else "unknown"
             record.target = requested_version(cluster) if is_unchanged else ""
-            record.home, record.started_by, record.ignores_known = home, owner, True
+            record.home = home
+            record.started_by = owner
+            record.ignores_known = True
 
 
 def planned_identities(records: RolloutRecord, rollout: FleetRollout, doubtful: Collection[str]) -> dict[str, str]:
     """Return the clusters that need no new dry run, with their identities."""
-    return {
-        name: known.identity
-        for name, cluster in rollout.clusters.items()
-        if (known := records.clusters.get(name))
-        and (known.started or (known.planned == cluster.digest and name not in doubtful))
-    }
+    identities = {}
+    for name, cluster in rollout.clusters.items():
+        record = records.clusters.get(name)
+        if record is None:
+            continue
+        is_plan_current = record.planned == cluster.digest and name not in doubtful
+        if record.started or is_plan_current:
+            identities[name] = record.identity
+    return identities
 
 
 def record_plans(records: RolloutRecord, rollout: FleetRollout, identities: Mapping[str, str]) -> None:
     """Record the clusters that have just had a dry run. They need a new approval."""
     has_begun = any(record.started or record.attempt for record in records.clusters.values())
     for name, identity in identities.items():
-        cluster, is_new = rollout.clusters[name], name not in records.clusters
+        cluster = rollout.clusters[name]
+        is_new = name not in records.clusters
         record = records.clusters.setdefault(name, ClusterRecord(identity=identity))
-        record.identity, record.planned, record.approved_by, record.refused = identity, cluster.digest, "", ""
+        record.identity = identity
+        record.planned = cluster.digest
+        record.approved_by = ""
+        record.refused = ""
         if is_new or not has_begun:
             record.first_variables = variable_digests(cluster, rollout.key)
 
 
 def approve(records: RolloutRecord, rollout: FleetRollout, stages: Sequence[str], owner: str) -> None:
     """Record who has approved these stages."""
-    for name in (name for stage in rollout.stages if stage.name in stages for name in stage.clusters):
-        records.clusters[name].approved_by = records.clusters[name].approved_by or owner
+    for stage in rollout.stages:
+        if stage.name in stages:
+            for name in stage.clusters:
+                record = records.clusters[name]
+                record.approved_by = record.approved_by or owner
 
 
 def accept(records: RolloutRecord, rollout: FleetRollout, accepted: Sequence[str]) -> None:
@@ -77,13 +89,19 @@ def accept(records: RolloutRecord, rollout: FleetRollout, accepted: Sequence[str
         record = records.clusters[name]
         record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED})
         if PLAYBOOK_CHANGED in accepted and record.started:
-            record.change, record.proven_by = cluster.change, {}
+            record.change = cluster.change
+            record.proven_by = {}
 
 
 def next_attempt(record: ClusterRecord, cluster: RolloutCluster) -> ClusterRecord:
     """Return the record of a cluster that runs the playbook again from its start."""
     return ClusterRecord(
-        identity=record.identity, planned=cluster.digest, attempt=record.attempt + 1,
+        identity=record.identity,
+        planned=cluster.digest,
+        attempt=record.attempt + 1,
         approved_by=record.approved_by if record.change == cluster.change else "",
-        known=record.known, baseline=record.baseline, accepted=record.accepted, first_variables=record.first_variables,
-    )  # fmt: skip
+        known=record.known,
+        baseline=record.baseline,
+        accepted=record.accepted,
+        first_variables=record.first_variables,
+    )

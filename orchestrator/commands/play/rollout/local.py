@@ -37,9 +37,9 @@ class LocalExecutor:
 
     def states(self) -> Mapping[str, ClusterRun]:
         """Read the journals."""
-        listed = runs.listing()[::-1]
-        newest = {run.cluster: run for run in listed if run.rollout == self._rollout.key and run.cluster}
-        commands = {run.step: run for run in listed if run.step}
+        oldest_first = runs.listing()[::-1]
+        newest = {run.cluster: run for run in oldest_first if run.rollout == self._rollout.key and run.cluster}
+        commands = {run.step: run for run in oldest_first if run.step}
         partly_undone = {run.playbook for run in commands.values() if run.state == "released"}
         states = {cluster: _state_of(run) for cluster, run in newest.items()}
         for cluster, run in states.items():
@@ -54,30 +54,33 @@ class LocalExecutor:
     def run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> ClusterRun:
         """Run `play`, which resumes its earlier run if there is one."""
         code = self._play(cluster, identity, "--yes", show, stop)
-        found = next(
-            (_state_of(run) for run in runs.of_rollout(self._rollout.key) if run.cluster == cluster.run_name), None
-        )
-        if found and found.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
-            return found
+        cluster_runs = (run for run in runs.of_rollout(self._rollout.key) if run.cluster == cluster.run_name)
+        newest = next(cluster_runs, None)
         state = state_after(code)
-        return found if found and found.state is state else ClusterRun(state, found.id if found else "")
+        if newest is None:
+            return ClusterRun(state)
+        recorded = _state_of(newest)
+        if recorded.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
+            return recorded
+        return recorded if recorded.state is state else ClusterRun(state, recorded.id)
 
     def _play(self, cluster: RolloutCluster, identity: str, mode: str, show: Show, stop: Stop) -> int:
         window = [f"--window={cluster.window}"] if cluster.window else []
-        words = [*cluster.entry.flags, *cluster.play_flags, *window, *self._flags, mode]
-        argv = own_command("play", str(self._rollout.playbook), *words)
+        flags = [*cluster.entry.flags, *cluster.play_flags, *window, *self._flags, mode]
+        argv = own_command("play", str(self._rollout.playbook), *flags)
         environment = {**os.environ, **member_environment(self._rollout.key, cluster.run_name, identity)}
         environment["ORCHESTRATOR_METRICS_FILE"] = ""  # each cluster would overwrite it
         # A file, not a pipe: a run must never block because this process cannot write its output.
         with tempfile.TemporaryFile("a+b") as output:
-            lines, passed_on = _LineReader(output.fileno(), show), False
+            lines = _LineReader(output.fileno(), show)
+            stop_forwarded = False
             child: ChildProcess[Any]
             with ChildProcess(argv, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as child:
                 missed_signal = stop.soft  # otherwise, Ctrl-C reaches it through the terminal
                 while child.returncode is None:
-                    if (missed_signal or stop.terminated) and not passed_on:
+                    if (missed_signal or stop.terminated) and not stop_forwarded:
                         child.stop()
-                        passed_on = True
+                        stop_forwarded = True
                     with suppress(subprocess.TimeoutExpired):
                         child.wait(_POLL_S)
                     lines.show_new()
@@ -101,11 +104,11 @@ class _LineReader:
         self._descriptor = descriptor
         self._show = show
         self._offset = 0
-        self._rest = b""
+        self._partial_line = b""
 
     def show_new(self) -> None:
         while chunk := os.pread(self._descriptor, _READ_BYTES, self._offset):
             self._offset += len(chunk)
-            *lines, self._rest = (self._rest + chunk).split(b"\n")
+            *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
             for line in lines:
                 self._show(line.decode(errors="replace"))

@@ -27,7 +27,9 @@ def identity_of(cluster: Connection) -> str:
 def earlier_run() -> runs.RunSummary | None:
     """Return the run that this rollout has already started on the cluster, if it is finished or can be resumed."""
     key, cluster = runs.rollout_member()
-    newest = next((run for run in runs.of_rollout(key) if run.cluster == cluster), None) if key else None
+    if not key:
+        return None
+    newest = next((run for run in runs.of_rollout(key) if run.cluster == cluster), None)
     return newest if newest and (newest.open or newest.state in ("stopped", "finished")) else None
 
 

@@ -18,8 +18,10 @@ from orchestrator.maintenance.fleet.model import FleetCluster, FleetStage
 from orchestrator.maintenance.in_cluster.jobs import KILLED
 
 #: The names that `--accept` takes in a rollout.
-UNHEALTHY, VARIABLE_CHANGED = "Unhealthy", "VariableChanged"
-PLAYBOOK_CHANGED, UNPROVEN_VERSION = "PlaybookChanged", "UnprovenVersion"
+UNHEALTHY = "Unhealthy"
+VARIABLE_CHANGED = "VariableChanged"
+PLAYBOOK_CHANGED = "PlaybookChanged"
+UNPROVEN_VERSION = "UnprovenVersion"
 
 
 class RunState(StrEnum):

@@ -15,7 +15,7 @@ from orchestrator.output.prometheus import gauge
 _PREFIX = "orchestrator_rollout_"
 
 
-def tell_state(
+def notify_state(
     rollout: FleetRollout,
     records: RolloutRecord,
     result: RolloutVerdict,
@@ -23,19 +23,19 @@ def tell_state(
     held: Collection[str],
 ) -> None:
     """Run the hook unless it knows this state already. If it fails, the next call tries again."""
-    first = records.clusters[rows[0].name]
+    first = records.clusters[rows[0].name]  # the first cluster's record stores what the hook was last sent
     stored = [(name, records.clusters[name].state, records.clusters[name].attempt) for name in rollout.clusters]
     state = digest_of(result.state, stored, sorted(held))
-    was_refused = records.refusal or any(records.clusters[name].told_refusal for name in rollout.clusters)
-    if (first.told != state or was_refused) and _notify(rollout, records.run, result, rows):
-        first.told = state
+    was_refused = records.refusal or any(records.clusters[name].notified_refusal for name in rollout.clusters)
+    if (first.notified_state != state or was_refused) and _notify(rollout, records.run, result, rows):
+        first.notified_state = state
         _remember_refusal(records, "")
 
 
-def tell_refusal(rollout: FleetRollout, records: RolloutRecord, result: RolloutVerdict) -> None:
+def notify_refusal(rollout: FleetRollout, records: RolloutRecord, result: RolloutVerdict) -> None:
     """Run the hook for a call that could not do its work, unless the call before had the same error."""
     refusal = digest_of(result.message.partition("\n")[0])
-    known = {records.refusal} if records.refusal else {record.told_refusal for record in records.clusters.values()}
+    known = {records.refusal} if records.refusal else {record.notified_refusal for record in records.clusters.values()}
     if refusal not in known and _notify(rollout, "", result, ()):
         _remember_refusal(records, refusal)
 
@@ -43,23 +43,23 @@ def tell_refusal(rollout: FleetRollout, records: RolloutRecord, result: RolloutV
 def _remember_refusal(records: RolloutRecord, refusal: str) -> None:
     records.refusal = refusal
     for record in records.clusters.values():  # any of them may be the only one that a fresh machine can read
-        record.told_refusal = refusal
+        record.notified_refusal = refusal
 
 
 def _notify(rollout: FleetRollout, run: str, result: RolloutVerdict, rows: Sequence[RolloutRow]) -> bool:
-    concerned = [row for row in rows if row.why]
-    details = "; ".join([result.message, *(f"{row.name}: {row.why}" for row in concerned)])
-    told = on_end.Notification(
+    affected = [row for row in rows if row.why]
+    details = "; ".join([result.message, *(f"{row.name}: {row.why}" for row in affected)])
+    notification = on_end.Notification(
         event="rollout",
         title=rollout.title,
-        cluster=",".join([row.name for row in concerned] or rollout.clusters),
+        cluster=",".join([row.name for row in affected] or rollout.clusters),
         exit_code=result.exit_code,
         error=details if result.exit_code else "",
         run=run,
         variables={"ORCHESTRATOR_ROLLOUT_NAME": rollout.key, "ORCHESTRATOR_ROLLOUT_STATE": result.state},
     )
     line = command_line.process.line
-    return on_end.notify(line.settings if line else {}, told)
+    return on_end.notify(line.settings if line else {}, notification)
 
 
 def write_metrics(path: Path, rollout: FleetRollout, records: RolloutRecord, state: str, now: float) -> None:

@@ -53,7 +53,7 @@ class JobExecutor:
         self._quiet = quiet
         self._jobs = Jobs(management, settings.namespace)
         self._identity = identity_of(management)
-        self._id = rollout.key.rpartition("-")[2]
+        self._id = rollout.key.rpartition("-")[2]  # the key is `PLAYBOOK-DIGEST`
         self._warnings: set[str] = set()
 
     def states(self) -> Mapping[str, ClusterRun]:
@@ -64,9 +64,9 @@ class JobExecutor:
 
     def dry_run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> int:
         """Plan in a Job, which also tests the image, the Secret, the PVC and the network. Delete it afterwards."""
-        name = f"{self._name(cluster.name)}-plan"
-        if left := self._jobs.read(name):
-            self._jobs.remove(left)
+        name = f"{self._job_name(cluster.name)}-plan"
+        if old_job := self._jobs.read(name):
+            self._jobs.remove(old_job)
         local = LocalSettings.read(cluster.entry.config)
         if not self._quiet:
             for warning in local.warnings():
@@ -82,7 +82,7 @@ class JobExecutor:
 
     def run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> ClusterRun:
         """Attach to the cluster's Job. Create it if there is none, or if it has ended without finishing."""
-        name = self._name(cluster.run_name)
+        name = self._job_name(cluster.run_name)
         job = self._jobs.read(name)
         if job and (ended := job_result(job)) and ended.exit_code:
             self._jobs.remove(job)
@@ -95,7 +95,7 @@ class JobExecutor:
         show(f"runs as Job {self._settings.namespace}/{name}")
         return _state_of(name, self._jobs.follow(name, show, lambda: stop.soft))
 
-    def _name(self, cluster: str) -> str:
+    def _job_name(self, cluster: str) -> str:
         return f"{cluster}-{self._id}"
 
     def _warn_once(self, text: str) -> None:
@@ -105,8 +105,8 @@ class JobExecutor:
 
     def _remove(self, resource: str, name: str) -> None:
         path = f"{self._jobs.core}/{resource}/{name}"
-        if found := self._jobs.objects.found(path):
-            self._jobs.objects.remove(path, found["metadata"]["uid"])
+        if manifest := self._jobs.objects.found(path):
+            self._jobs.objects.remove(path, manifest["metadata"]["uid"])
 
     def _remove_files(self, name: str) -> None:
         self._remove("configmaps", name)
@@ -121,11 +121,13 @@ class JobExecutor:
                 f"{cluster.name} is the management cluster, so its run would drain its own pod",
                 remedy="use another management cluster for it, or run it without --on",
             )
-        objects, core = self._jobs.objects, self._jobs.core
-        claim, of_cluster = _claim_of(cluster), {CLUSTER_LABEL: cluster.name}
-        metadata = {"name": name, "labels": {**of_cluster, ROLLOUT_LABEL: self._id}}
-        volume = {"metadata": {"name": claim, "labels": of_cluster}, "spec": claim_spec(self._settings.storage_class)}
-        objects.created(f"{core}/persistentvolumeclaims", volume)
+        objects = self._jobs.objects
+        core = self._jobs.core
+        claim = _pvc_name(cluster)
+        cluster_labels = {CLUSTER_LABEL: cluster.name}
+        metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._id}}
+        pvc = {"metadata": {"name": claim, "labels": cluster_labels}, "spec": claim_spec(self._settings.storage_class)}
+        objects.created(f"{core}/persistentvolumeclaims", pvc)
         settings = self._store_settings(metadata, local)
         files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
         if not settings.secret:
@@ -159,7 +161,7 @@ class JobExecutor:
     def _pod(
         self, name: str, cluster: RolloutCluster, identity: str, settings: PodSettings, mode: str
     ) -> dict[str, Any]:
-        claim = _claim_of(cluster)
+        claim = _pvc_name(cluster)
         flags = [f"--kubeconfig={KUBECONFIG}", *cluster.play_flags, mode]
         if cluster.window:
             flags.append(f"--window={window.parse(cluster.window)}")
@@ -187,7 +189,7 @@ def _connection_flags(cluster: RolloutCluster) -> str:
     return shlex.join([*kubeconfig, "--context", entry.context])
 
 
-def _claim_of(cluster: RolloutCluster) -> str:
+def _pvc_name(cluster: RolloutCluster) -> str:
     return f"orchestrator-{cluster.name}"
 
 

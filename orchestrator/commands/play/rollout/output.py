@@ -25,9 +25,17 @@ from orchestrator.text import elapsed, names, printable_line
 _AGAIN = "run the same command again"
 #: Each state in which a call can leave a rollout -> its outcome in the document.
 OUTCOMES = {
-    "finished": "finished", "waiting": "waiting", "approval": "waiting", "held": "waiting", "unhealthy": "unhealthy",
-    "unproven": "unhealthy", "failed": "failed", "refused": "failed", "abandoned": "failed", "stopped": "stopped",
-}  # fmt: skip
+    "finished": "finished",
+    "waiting": "waiting",
+    "approval": "waiting",
+    "held": "waiting",
+    "unhealthy": "unhealthy",
+    "unproven": "unhealthy",
+    "failed": "failed",
+    "refused": "failed",
+    "abandoned": "failed",
+    "stopped": "stopped",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +65,9 @@ def plan_text(rollout: FleetRollout, risks: str) -> str:
         )
         for stage in rollout.stages
     )
-    place = f", as Jobs in {rollout.on}" if rollout.on else ""
+    location = f", as Jobs in {rollout.on}" if rollout.on else ""
     stages = columns(("STAGE", "AT ONCE", "SOAK", "APPROVAL", "CLUSTERS"), rows)
-    return "\n".join([f"{rollout.title}{place}{risks}", *stages, "", *_safeguards(rollout)])
+    return "\n".join([f"{rollout.title}{location}{risks}", *stages, "", *_safeguards(rollout)])
 
 
 def _safeguards(rollout: FleetRollout) -> Iterator[str]:
@@ -77,13 +85,19 @@ def _safeguards(rollout: FleetRollout) -> Iterator[str]:
 def rows_of(rollout: FleetRollout, standing: Standing, records: Mapping[str, ClusterRecord]) -> list[RolloutRow]:
     """Return a row for each cluster."""
     rows = []
-    problems = {"unproven": standing.unproven, "unhealthy": standing.unhealthy, "refused": standing.blocked}
     for stage in rollout.stages:
         for name in stage.clusters:
             run = standing.runs[name]
-            edited = _edit_note(rollout, name, run, records.get(name))
-            usual = run.state.value, "; ".join(filter(None, (run.why, standing.waiting.get(name), edited)))
-            state, why = next(((state, found[name]) for state, found in problems.items() if name in found), usual)
+            edit_note = _edit_note(rollout, name, run, records.get(name))
+            if name in standing.unproven:
+                state, why = "unproven", standing.unproven[name]
+            elif name in standing.unhealthy:
+                state, why = "unhealthy", standing.unhealthy[name]
+            elif name in standing.blocked:
+                state, why = "refused", standing.blocked[name]
+            else:
+                state = run.state.value
+                why = "; ".join(filter(None, (run.why, standing.waiting.get(name), edit_note)))
             fields = {"name": name, "stage": stage.name, "state": state, "why": printable_line(why), "run": run.id}
             rows.append(build(RolloutRow, records.get(name), **fields))
     return rows
@@ -95,9 +109,8 @@ def _edit_note(rollout: FleetRollout, name: str, run: ClusterRun, record: Cluste
     if run.state is not RunState.FAILED or run.undone or not record or record.change == cluster.change:
         return ""
     undo = suggest.orchestrator("undo", run.id, "--abandon", *cluster.entry.flags).plain()
-    return "its run keeps the old playbook; to use your edit, " + (
-        "add --rollout NAME" if rollout.on else f"first run `{undo}`"
-    )
+    remedy = "add --rollout NAME" if rollout.on else f"first run `{undo}`"
+    return f"its run keeps the old playbook; to use your edit, {remedy}"
 
 
 def table(rows: list[RolloutRow], records: Mapping[str, ClusterRecord], *, wide: bool) -> str:
@@ -132,14 +145,14 @@ def _held(standing: Standing) -> RolloutVerdict | None:
     return RolloutVerdict("abandoned", Refused.exit_code, f"the rollout was {hold}", hint)
 
 
-def _retrying(clusters: Iterable[str]) -> str:
+def _retry_hint(clusters: Iterable[str]) -> str:
     return f"{_AGAIN} with " + " ".join(f"--retry {name}" for name in clusters)
 
 
 def _unproven(standing: Standing) -> RolloutVerdict | None:
     if not standing.unproven:
         return None
-    hints = [f"to run the playbook there again, {_retrying(standing.unproven)}"]
+    hints = [f"to run the playbook there again, {_retry_hint(standing.unproven)}"]
     if OUTDATED in standing.unproven.values():
         hints.append(f"or revert the edit; if it is harmless, add {accept_flag(PLAYBOOK_CHANGED)}")
     message = f"no further cluster starts, because the change is not on {names(list(standing.unproven))}"
@@ -148,14 +161,15 @@ def _unproven(standing: Standing) -> RolloutVerdict | None:
 
 def _failed(standing: Standing, *, stopped: bool) -> RolloutVerdict | None:
     if failed := [name for name, run in standing.runs.items() if run.state is RunState.FAILED]:
-        hint = f"fix the cause, then {_retrying(failed)}"
+        hint = f"fix the cause, then {_retry_hint(failed)}"
         return RolloutVerdict("failed", CommandFailed.exit_code, f"the run of {names(failed)} failed", hint)
     if stopped:
         jobs = [run.id for run in standing.runs.values() if run.state is RunState.RUNNING]
         message = "stopped on request" + (f"; still running: {names(jobs)}" if jobs else "")
         hint = f"the next call continues it; to prevent that: {suggest.orchestrator('hold rollout').plain()}"
         return RolloutVerdict("stopped", Interrupted.exit_code, message, hint)
-    if refused := [*standing.blocked] or [name for name in standing.failed if name not in standing.held]:
+    refused = list(standing.blocked) or [name for name in standing.failed if name not in standing.held]
+    if refused:
         message = f"the run of {names(refused)} was refused{'' if standing.blocked else ' or killed'}"
         return RolloutVerdict("failed", Refused.exit_code, message, f"fix the cause, then {_AGAIN}")
     if standing.unhealthy:

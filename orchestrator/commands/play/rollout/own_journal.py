@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from orchestrator.commands.play.rollout.model import FleetRollout
 from orchestrator.commands.play.rollout.record import RecordFile, RolloutRecord
@@ -15,7 +15,15 @@ from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.errors import BadUsage, FactUnreadable
 
 #: The steps of each cluster in the rollout's journal.
-APPROVE, PLAY, SOAK = "rollout.approve", "rollout.play", "rollout.soak"
+APPROVE = "rollout.approve"
+PLAY = "rollout.play"
+SOAK = "rollout.soak"
+
+
+class _StepProgress(NamedTuple):
+    started: bool
+    finished: bool
+    result: str
 
 
 def step_id(cluster: str, action: str) -> str:
@@ -44,27 +52,27 @@ def _plan(rollout: FleetRollout) -> Plan:
     waves = []
     for stage in rollout.stages:
         actions = (APPROVE, PLAY, SOAK) if stage.approval else (PLAY, SOAK)
-        lanes = (
-            Lane(name, tuple(Step(step_id(name, action), action, name, StepParams(), None) for action in actions))
-            for name in stage.clusters
-        )
+        lanes = []
+        for name in stage.clusters:
+            steps = tuple(Step(step_id(name, action), action, name, StepParams(), None) for action in actions)
+            lanes.append(Lane(name, steps))
         waves.append(Wave(tuple(lanes)))
     return Plan(runs.ROLLOUT_KIND, rollout.title, tuple(waves))
 
 
-def write_progress(own: Journal, rollout: FleetRollout, records: RolloutRecord) -> None:
+def write_progress(rollout_journal: Journal, rollout: FleetRollout, records: RolloutRecord) -> None:
     """Add the steps that the records know about and the journal does not."""
     for name in rollout.clusters:
         record = records.clusters[name]
         approved = bool(record.approved_by)
         steps = {
-            APPROVE: (approved, approved, f"by {record.approved_by}"),
-            PLAY: (record.started, record.finished, record.run),
-            SOAK: (record.finished, record.soaked, describe_samples(record)),
+            APPROVE: _StepProgress(started=approved, finished=approved, result=f"by {record.approved_by}"),
+            PLAY: _StepProgress(started=record.started, finished=record.finished, result=record.run),
+            SOAK: _StepProgress(started=record.finished, finished=record.soaked, result=describe_samples(record)),
         }
         for action, (has_started, has_finished, result) in steps.items():
             step = step_id(name, action)
-            if has_started and step not in own.history:
-                own.started(step, {"by": record.approved_by} if action == APPROVE else {})
-            if has_finished and step not in own.done:
-                own.finished(step, "changed", result=result)
+            if has_started and step not in rollout_journal.history:
+                rollout_journal.started(step, {"by": record.approved_by} if action == APPROVE else {})
+            if has_finished and step not in rollout_journal.done:
+                rollout_journal.finished(step, "changed", result=result)

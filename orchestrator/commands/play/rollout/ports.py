@@ -22,9 +22,14 @@ from orchestrator.maintenance.fleet.connection import connected
 from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
 
 
-def passed_on(common: Common) -> list[str]:
+def inherited_flags(common: Common) -> list[str]:
     """Return the flags that the runs of the clusters inherit."""
-    return [*(["--ssh"] if common.ssh else []), *([f"--owner={common.owner}"] if common.owner else [])]
+    flags = []
+    if common.ssh:
+        flags.append("--ssh")
+    if common.owner:
+        flags.append(f"--owner={common.owner}")
+    return flags
 
 
 class MakeExecutor(Protocol):
@@ -36,7 +41,10 @@ class MakeExecutor(Protocol):
 
 def _executor(rollout: FleetRollout, fleet: Fleet, common: Common, *, quiet: bool) -> RunExecutor:
     if not rollout.on:
-        return LocalExecutor(rollout, [*passed_on(common), *(["--verbose"] if common.verbose else [])])
+        flags = inherited_flags(common)
+        if common.verbose:
+            flags.append("--verbose")
+        return LocalExecutor(rollout, flags)
     settings = ConnectionSettings(str(common.kubeconfig) if common.kubeconfig else None, rollout.on)
     return JobExecutor(rollout, Connection(settings, NullSink()), fleet.jobs, quiet=quiet)
 
@@ -49,7 +57,7 @@ def _open_cluster(cluster: FleetCluster) -> Iterator[tuple[str, RecordStore]]:
 
 @dataclass(frozen=True, slots=True)
 class RolloutPorts:
-    """The defaults are the real ones."""
+    """A rollout's access to the outside world. Tests replace the defaults with fakes."""
 
     make_executor: MakeExecutor = _executor
     sample_health: Callable[[RolloutCluster], health.HealthSample] = health.sample_health

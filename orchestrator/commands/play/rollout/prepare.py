@@ -36,29 +36,40 @@ def read_clusters(
     text = read_text(path, kind="playbook", remedy="check its path")
     declared = parse(text, {}, path)[0].variables
     # One fleet file serves several playbooks, so this is not an error.
-    for name in sorted({name for each in fleet.clusters.values() for name in each.variables} - declared.keys()):
+    fleet_variables = {name for cluster in fleet.clusters.values() for name in cluster.variables}
+    for name in sorted(fleet_variables - declared.keys()):
         if similar := near(name, declared):
             warn(f"warning: the playbook has no variable `{name}`{similar}")
-    settings_of, values_of = cache(roll_settings_of), cache(_settings_values)  # most clusters share a settings file
-    clusters, commands = {}, set[tuple[str, ...]]()
+    # Most clusters share a settings file.
+    settings_of = cache(roll_settings_of)
+    values_of = cache(_settings_values)
+    clusters = {}
+    commands = set[tuple[str, ...]]()
     for name, entry in fleet.clusters.items():
-        variables = {**{key: value for key, value in entry.variables.items() if key in declared}, **given}
+        variables = {key: value for key, value in entry.variables.items() if key in declared}
+        variables.update(given)
         try:
-            playbook, words = playbooks.read_playbook(path, variables)
+            playbook, step_args = playbooks.read_playbook(path, variables)
         except BadUsage as err:
             err.add_note(f"with the variables of cluster {name}")
             raise
-        commands.update(words.values())
+        commands.update(step_args.values())
         checks = settings_of(entry.config).overridden_by(playbook.settings).enabled_checks
         planned = json.dumps([text, variables, entry.context, on], sort_keys=True)
         digest = hashlib.sha256(planned.encode()).hexdigest()
-        steps = [(words.get(number), task.shell, task.when) for number, task in enumerate(playbook.tasks, start=1)]
+        steps = [(step_args.get(number), task.shell, task.when) for number, task in enumerate(playbook.tasks, start=1)]
         clusters[name] = RolloutCluster(
-            entry, variables, entry.window or playbook.window, checks, digest,
-            change=digest_of(steps, dict(playbook.variables)), environment=playbook.variables,
-            upgrades=_upgrades(words), hooks=_hooks(values_of(entry.config), words.values()),
-        )  # fmt: skip
-    if any(word.startswith("--pause-after") for words in commands for word in words):
+            entry=entry,
+            variables=variables,
+            window=entry.window or playbook.window,
+            checks=checks,
+            digest=digest,
+            change=digest_of(steps, dict(playbook.variables)),
+            environment=playbook.variables,
+            upgrades=_upgrades(step_args),
+            hooks=_hooks(values_of(entry.config), step_args.values()),
+        )
+    if any(arg.startswith("--pause-after") for args in commands for arg in args):
         raise BadUsage(
             f"{path}: a rollout cannot use `pause-after`, because its next call would resume the run",
             remedy="remove it, and give a stage `approval: true` instead",
@@ -66,22 +77,27 @@ def read_clusters(
     return clusters, sorted(commands)
 
 
-def _upgrades(words: Mapping[int, Sequence[str]]) -> dict[int, str]:
-    commands = {number: command_line.parse(command_line.root_command(), each) for number, each in words.items()}
-    return {
-        number: each.value_of("--to") for number, each in commands.items() if each and each.path == ("upgrade", "apply")
-    }
+def _upgrades(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
+    """Return the `--to` of each `upgrade apply` step, by the number of the step."""
+    targets = {}
+    for number, args in step_args.items():
+        command = command_line.parse(command_line.root_command(), args)
+        if command and command.path == ("upgrade", "apply"):
+            targets[number] = command.value_of("--to")
+    return targets
 
 
 def _settings_values(path: Path | None) -> Mapping[str, object]:
+    if path:
+        return settings_file.settings(path)
     line = command_line.process.line
-    return settings_file.settings(path) if path else line.settings if line else {}
+    return line.settings if line else {}
 
 
 def _hooks(settings: Mapping[str, object], commands: Collection[Sequence[str]]) -> tuple[str, ...]:
     """Return the names of the hooks that are set. Their commands may contain secrets."""
     values = {**settings, **os.environ}
-    flags = {word.partition("=")[0] for words in commands for word in words}
+    flags = {arg.partition("=")[0] for args in commands for arg in args}
     variables = {
         hook: f"ORCHESTRATOR_{hook.upper().replace('-', '_')}" for hook in ("before-node", "after-node", "on-end")
     }
@@ -101,7 +117,8 @@ def plan_clusters(
 
     The output of a dry run is shown in one piece: with `verbose`, or if it fails.
     """
-    by_name, printing = {cluster.name: cluster for cluster in clusters}, threading.Lock()
+    by_name = {cluster.name: cluster for cluster in clusters}
+    output_lock = threading.Lock()
 
     def plan(name: str) -> str:
         if stop.soft:
@@ -110,32 +127,41 @@ def plan_clusters(
         identity = _usable_identity(sample)
         if sample.problems:
             log(name, f"warning: already failing: {names(list(sample.problems.values()))}")
-        lines: list[str] = []
-
-        def collect(line: str) -> None:
-            if line.startswith(POD_NOTE):
-                log(name, line)
-            else:
-                lines.append(line)
-
-        code = executor.dry_run(by_name[name], identity, collect, stop)
-        is_fine = code in (0, WORK_NEEDED)
-        with printing:
-            for line in lines if (verbose or not is_fine) and not stop.soft else ():
-                log(name, line)
-        if not is_fine:
+        code, lines = _dry_run(executor, by_name[name], identity, stop, log)
+        succeeded = code in (0, WORK_NEEDED)
+        with output_lock:
+            if (verbose or not succeeded) and not stop.soft:
+                for line in lines:
+                    log(name, line)
+        if not succeeded:
             raise Refused(first_error(lines) or f"its dry run exited with code {code}", remedy="see its output")
         return identity
 
     outcomes = attempt_all(by_name, plan, at_once=PROCESSES)
     if stop.soft:
         raise Interrupted("stopped while planning", remedy="no cluster was changed")
-    if failed := [each for each in outcomes if each.error]:
-        summary = f"cannot plan {names([each.item for each in failed])}; no cluster was changed"
-        details = (f"  {each.item}: {each.error}" for each in failed)
+    if failed := [outcome for outcome in outcomes if outcome.error]:
+        summary = f"cannot plan {names([outcome.item for outcome in failed])}; no cluster was changed"
+        details = (f"  {outcome.item}: {outcome.error}" for outcome in failed)
         remedy = "fix that, or remove the cluster from the fleet file"
         raise Refused("\n".join([summary, *details]), remedy=remedy)
-    return {each.item: each.value or "" for each in outcomes}
+    return {outcome.item: outcome.value or "" for outcome in outcomes}
+
+
+def _dry_run(
+    executor: RunExecutor, cluster: RolloutCluster, identity: str, stop: Stop, log: Callable[[str, str], None]
+) -> tuple[int, list[str]]:
+    """Return the exit code and the output of a dry run. If its pod does not start, log the reason immediately."""
+    lines: list[str] = []
+
+    def collect(line: str) -> None:
+        if line.startswith(POD_NOTE):
+            log(cluster.name, line)
+        else:
+            lines.append(line)
+
+    code = executor.dry_run(cluster, identity, collect, stop)
+    return code, lines
 
 
 def _usable_identity(sample: health.HealthSample) -> str:

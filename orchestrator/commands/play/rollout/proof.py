@@ -1,4 +1,7 @@
-"""What the finished clusters of a rollout prove, and whether that covers the next cluster."""
+"""Make sure that a cluster only gets what the finished clusters of a rollout have tried.
+
+A version or a variable's value is "proven" if a cluster has finished the playbook with it.
+"""
 
 from __future__ import annotations
 
@@ -26,28 +29,34 @@ def variable_digests(cluster: RolloutCluster, key: str) -> dict[str, str]:
 
 def oldest_kubelet(sample: HealthSample, created_by: float) -> Version | None:
     """Return the oldest kubelet, without later nodes: an autoscaler may still have an old image."""
-    found = (versions.parse(text) for text, created in sample.kubelets.items() if created <= created_by)
-    return min(filter(None, found), default=None)
+    kubelets = (versions.parse(text) for text, created in sample.kubelets.items() if created <= created_by)
+    return min(filter(None, kubelets), default=None)
 
 
-def lost_version(cluster: RolloutCluster, record: ClusterRecord, sample: HealthSample) -> str:
+def why_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: HealthSample) -> str:
     """Return why a finished cluster no longer runs the version that it was to prove; "" if it does."""
-    server, proven = versions.parse(sample.version), versions.parse(record.version or record.target)
+    server = versions.parse(sample.version)
+    proven = versions.parse(record.version or record.target)
     must_be_equal = bool(cluster.upgrades and record.version)
     if server and proven and (server < proven or (must_be_equal and server != proven)):
         return f"it runs {server}, not {record.version or record.target}"
-    kubelet, proven = oldest_kubelet(sample, record.version_at or 0.0), versions.parse(record.kubelet)
-    return f"a kubelet is back at {kubelet}" if kubelet and proven and kubelet < proven else ""
+    kubelet = oldest_kubelet(sample, record.version_at or 0.0)
+    proven_kubelet = versions.parse(record.kubelet)
+    if kubelet and proven_kubelet and kubelet < proven_kubelet:
+        return f"a kubelet is back at {kubelet}"
+    return ""
 
 
-def unproven_variable(cluster: RolloutCluster, record: ClusterRecord, evidence: Evidence, key: str) -> str:
+def why_variable_unproven(cluster: RolloutCluster, record: ClusterRecord, evidence: Evidence, key: str) -> str:
     """Return why an edit gives the cluster a value that no other has tried. Differences from the start are intended."""
     accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED)
     for name, digest in variable_digests(cluster, key).items():
         if name in accepted or any(other.environment.get(name) == cluster.environment[name] for other, _ in evidence):
             continue
-        first = record.first_variables.get(name)
-        if evidence and (digest != first or any(other.first_variables.get(name) == first for _, other in evidence)):
+        original = record.first_variables.get(name)
+        was_edited = digest != original
+        was_shared = any(other.first_variables.get(name) == original for _, other in evidence)
+        if evidence and (was_edited or was_shared):
             flag = accept_flag(VARIABLE_CHANGED, name)
             return f"no finished cluster has its value of `{name}`; if that is intended: {flag}"
     return ""
@@ -61,18 +70,23 @@ def requested_version(cluster: RolloutCluster) -> str:
 def proven_version(cluster: RolloutCluster, current: str, evidence: Evidence) -> Version | None:
     """Return the exact version for the cluster's upgrade, as a finished cluster runs it; None if none fits."""
     proven = sorted(filter(None, (versions.parse(record.version) for _, record in evidence)))
-    asked = requested_version(cluster)
-    wanted, running = versions.parse(asked), versions.parse(current)
+    requested = requested_version(cluster)
+    wanted = versions.parse(requested)
+    running = versions.parse(current)
     if not cluster.upgrades or running is None:
         return None
-    if wanted and not _MINOR_VERSION.fullmatch(asked):
+    if wanted and not _MINOR_VERSION.fullmatch(requested):
         return wanted if wanted in proven else None
     minors = [wanted.minor] if wanted else [running.minor + 1, running.minor]
-    found = next((version for minor in minors for version in proven if version.minor == minor), None)
-    return max(found, running) if found and found.line == running.line else found
+    for minor in minors:
+        for version in proven:
+            if version.minor == minor:
+                # A cluster that already has a later patch release keeps it.
+                return max(version, running) if version.line == running.line else version
+    return None
 
 
-def unproven_version(cluster: RolloutCluster, record: ClusterRecord, current: str, evidence: Evidence) -> str:
+def why_version_unproven(cluster: RolloutCluster, record: ClusterRecord, current: str, evidence: Evidence) -> str:
     """Return why the cluster would get a version that no earlier stage runs; "" if it would not."""
     if not cluster.upgrades or not evidence or UNPROVEN_VERSION in record.accepted:
         return ""
@@ -82,7 +96,7 @@ def unproven_version(cluster: RolloutCluster, record: ClusterRecord, current: st
     return f"no earlier stage runs {wanted}; if that is intended: {accept_flag(UNPROVEN_VERSION)}"
 
 
-def patch_chooser(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping[str, ClusterRecord]) -> str:
+def peer_choosing_patch(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping[str, ClusterRecord]) -> str:
     """Return the peer whose unfinished run decides which patch release the cluster gets; "" if it need not wait."""
     is_exact = bool(record.target) and not _MINOR_VERSION.fullmatch(record.target)
     if not cluster.upgrades or is_exact or record.started:
@@ -95,7 +109,10 @@ def patch_chooser(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping
 
 def for_run(cluster: RolloutCluster, record: ClusterRecord) -> RolloutCluster:
     """Return the cluster with its attempt, and with its exact version in place of a minor version."""
-    asked = requested_version(cluster)
-    steps = [number for number, to in cluster.upgrades.items() if to == asked] if asked else [*cluster.upgrades][-1:]
-    pins = {f"step{number}.to": record.target for number in steps if record.target not in ("", asked)}
+    requested = requested_version(cluster)
+    if requested:
+        steps = [number for number, to in cluster.upgrades.items() if to == requested]
+    else:
+        steps = list(cluster.upgrades)[-1:]  # each upgrade goes one minor version further, so pin only the last
+    pins = {f"step{number}.to": record.target for number in steps if record.target not in ("", requested)}
     return replace(cluster, variables={**cluster.variables, **pins}, attempt=record.attempt)

@@ -29,8 +29,8 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     identity: str  # the UID of its namespace kube-system
     approved_by: str = ""
     planned: str = ""  # the digest of what was planned
-    started: bool = False  # its run may exist
-    begun: bool = False  # its run was seen, which has ended the soak of the earlier stages
+    started: bool = False  # a start was attempted, so its run may exist
+    begun: bool = False  # its run is known to exist, which ends the soak of the earlier stages
     known: list[str] = []  # what was unhealthy before it started, and has not recovered since
     baseline: ClusterHealth | None = None  # from before it started; None if an earlier release started it
     refused: str = ""  # not empty if its last start was refused
@@ -40,13 +40,13 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     soaked: bool = False
 
     attempt: int = 0  # how often it was started over
-    home: str = ""  # where the journal of its run is; see `own_home`
+    home: str = ""  # where the journal of its run is; see `journal_location`
     started_by: str = ""
     started_at: float = 0.0
     accepted: list[str] = []  # values of `--accept`
     ignores_known: bool = False  # an earlier release started it, which needed no `--accept` for `known`
 
-    # What it proves.
+    # What it received, and later stages may therefore receive too.
     change: str = ""  # `RolloutCluster.change` when it started
     proven_by: dict[str, str] = {}  # each cluster of the earlier stages -> its `proof` at that time
     first_variables: dict[str, str] = {}  # name -> a digest of its value when the rollout began
@@ -67,12 +67,14 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     state: str = "pending"
     why: str = ""  # never the error of its run, which may quote a command with a secret
     rollout_state: str = "running"
-    told: str = ""  # a digest of what the `on-end` hook has been told; only in the first cluster
-    told_refusal: str = ""  # `RolloutRecord.refusal`, for other machines
+    #: A digest of the state that the `on-end` hook last received; only in the first cluster.
+    notified_state: str = msgspec.field(default="", name="told")
+    #: `RolloutRecord.refusal`, for other machines.
+    notified_refusal: str = msgspec.field(default="", name="told_refusal")
 
     @property
     def proof(self) -> str:
-        """What it has got."""
+        """The playbook and the version that the cluster received, for comparison with `proven_by`."""
         return f"{self.change} {self.version}"
 
 
@@ -137,8 +139,8 @@ def locked_record(key: str) -> Iterator[RecordFile]:
         child_process.unlock(descriptor)
 
 
-def own_home(rollout: FleetRollout) -> str:
-    """Identify the place of this call's journals. A CI cache takes the state directory to other machines."""
+def journal_location(rollout: FleetRollout) -> str:
+    """Return an ID for where the journals are. It is not the host name, because CI caches move between machines."""
     if rollout.on:
         return "jobs"
     path = rollout_directory(rollout.key) / "home"

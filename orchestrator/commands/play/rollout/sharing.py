@@ -48,11 +48,16 @@ def find_key(rollout: FleetRollout, open_cluster: OpenCluster) -> str:
     def read(name: str) -> list[RolloutMark]:
         cluster = rollout.clusters[name]
         with open_cluster(cluster.entry) as (identity, store):
-            marks = [m for m in marks_in(store.read()) if (m.request, m.identity) == (rollout.request, identity)]
+            marks = [
+                mark for mark in marks_in(store.read()) if (mark.request, mark.identity) == (rollout.request, identity)
+            ]
         # Other steps under the same file name are a new rollout, once the earlier one is finished.
-        return [m for m in marks if m.rollout_state != "finished" or record_in(m).change == cluster.change]
+        return [mark for mark in marks if mark.rollout_state != "finished" or record_in(mark).change == cluster.change]
 
-    return next((mark.key for each in attempt_all(rollout.clusters, read) for mark in each.value or ()), rollout.key)
+    for outcome in attempt_all(rollout.clusters, read):
+        if outcome.value:
+            return outcome.value[0].key
+    return rollout.key
 
 
 def _changes(before: ClusterRecord, after: ClusterRecord) -> dict[str, object]:
@@ -60,11 +65,16 @@ def _changes(before: ClusterRecord, after: ClusterRecord) -> dict[str, object]:
 
 
 def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord | None) -> ClusterRecord:
-    """Apply what this machine has changed since `base` to what the cluster has now."""
+    """Do a three-way merge of this machine's record (`ours`) and the cluster's (`theirs`).
+
+    `base` is what the cluster had stored at the last exchange.
+    """
     base = base or ClusterRecord(identity=ours.identity)
     restored = replace(ours, lost="its record has gone back in time, as after a restore of etcd")
-    if theirs is None:  # the records of finished rollouts make room for others
-        return restored if base.finished and ours.finished and base.rollout_state != "finished" else ours
+    if theirs is None:
+        # A record may only disappear after the rollout has finished, to make room for others.
+        must_exist = base.finished and ours.finished and base.rollout_state != "finished"
+        return restored if must_exist else ours
     if ours.attempt != theirs.attempt:
         return max(ours, theirs, key=lambda record: record.attempt)
     went_back = (base.begun and not theirs.begun) or (base.finished and not theirs.finished)
@@ -74,7 +84,9 @@ def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord
     if theirs.started and theirs.home != ours.home and changed.keys() & {"started", "home", "attempt"}:
         return theirs  # another machine was faster
     merged = replace(theirs, **changed)
-    return replace(merged, baseline=ours.baseline) if merged.baseline is None and merged.home == ours.home else merged
+    if merged.baseline is None and merged.home == ours.home:  # it may have been too large to share
+        return replace(merged, baseline=ours.baseline)
+    return merged
 
 
 class SharedRecords:
@@ -102,9 +114,10 @@ class SharedRecords:
         previous = next((mark for mark in self._other_marks(name) if mark.state != "pending"), None)
         return record_in(previous).baseline if previous and previous.rollout_state != "finished" else None
 
-    def why_taken_back(self, name: str) -> str:
+    def why_reverted(self, name: str) -> str:
         """Return why a finished cluster no longer has the change, according to its records; "" if it has."""
-        record, playbook = self._file.record.clusters[name], self._rollout.key.rpartition("-")[0]
+        record = self._file.record.clusters[name]
+        playbook = self._rollout.key.rpartition("-")[0]
         if decision := in_force(self.seen.get(name, {}), record.run):
             return f"its run was {decision}"
         for mark in self._other_marks(name):
@@ -116,7 +129,11 @@ class SharedRecords:
 
     def _other_marks(self, name: str) -> list[RolloutMark]:
         identity = self._file.record.clusters[name].identity
-        return [m for m in marks_in(self.seen.get(name, {})) if m.identity == identity and m.key != self._rollout.key]
+        return [
+            mark
+            for mark in marks_in(self.seen.get(name, {}))
+            if mark.identity == identity and mark.key != self._rollout.key
+        ]
 
     def read(self) -> None:
         """Take over what others have recorded, without writing anything."""
@@ -129,7 +146,8 @@ class SharedRecords:
 
     def publish(self) -> None:
         """Write the records that have changed, and pass on a hold that only some clusters know about."""
-        record, hold = self._file.record, self.hold()
+        record = self._file.record
+        hold = self.hold()
         changed = [name for name in self._rollout.clusters if record.clusters.get(name) != record.shared.get(name)]
         unaware = [name for name, records in list(self.seen.items()) if hold_of(records, self._rollout.key) != hold]
         self.exchange({*changed, *unaware} - self.forbidden - self.errors.keys())
@@ -144,6 +162,7 @@ class SharedRecords:
                     self.errors[outcome.item] = str(outcome.error)
 
     def _exchange(self, name: str, *, writes: bool) -> None:
+        """Merge this machine's record of a cluster (`ours`) with the one that the cluster stores (`theirs`)."""
         record = self._file.record
         ours = merged = copy.copy(record.clusters.get(name))
         theirs = None
@@ -151,7 +170,7 @@ class SharedRecords:
         def change(records: Records) -> Records:
             nonlocal merged, theirs
             self.seen[name] = records
-            marks = (m for m in marks_in(records) if (m.key, m.identity) == (self._rollout.key, identity))
+            marks = (mark for mark in marks_in(records) if (mark.key, mark.identity) == (self._rollout.key, identity))
             theirs = next(map(record_in, marks), None)
             merged = merge(record.shared.get(name), ours, theirs) if ours else theirs
             if hold := self.hold():
@@ -169,10 +188,12 @@ class SharedRecords:
             else:
                 change(store.read())
         if merged:
+            # Update it in place, because callers hold references to it.
             live = record.clusters.setdefault(name, copy.copy(merged))
             for field, value in _changes(ours or merged, merged).items():
                 setattr(live, field, value)
-            if stored := merged if writes else theirs:
+            stored = merged if writes else theirs
+            if stored:
                 record.shared[name] = stored
 
     def _mark(self, record: ClusterRecord) -> RolloutMark:
@@ -180,7 +201,13 @@ class SharedRecords:
         if len(packed) > _MAX_RECORD_BYTES:
             packed = zlib.compress(msgspec.json.encode(replace(record, baseline=None)))
         return RolloutMark(
-            key=self._rollout.key, request=self._rollout.request, identity=record.identity, at=self._wall(),
-            rollout_state=record.rollout_state, state=record.state, why=record.why, approved_by=record.approved_by,
+            key=self._rollout.key,
+            request=self._rollout.request,
+            identity=record.identity,
+            at=self._wall(),
+            rollout_state=record.rollout_state,
+            state=record.state,
+            why=record.why,
+            approved_by=record.approved_by,
             record=packed,
-        )  # fmt: skip
+        )

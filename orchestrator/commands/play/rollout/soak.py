@@ -19,9 +19,10 @@ from orchestrator.maintenance.fleet.model import FleetStage
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
-SECOND_LOOK_S = 30.0
+#: How long to wait before a second sample confirms that a workload is unhealthy.
+RECHECK_DELAY_S = 30.0
 #: Clusters that start together share one sample of the finished ones, if it is at most this old.
-FRESH_S = 20.0
+MAX_SAMPLE_AGE_S = 20.0
 
 
 def has_soaked(record: ClusterRecord, stage: FleetStage) -> bool:
@@ -43,7 +44,7 @@ def describe_samples(record: ClusterRecord) -> str:
 
 @dataclass(frozen=True, slots=True)
 class SoakWatch:
-    """Writes what it finds into the record and the standing."""
+    """Samples the health of finished clusters, and updates `record` and `standing` with the results."""
 
     rollout: FleetRollout
     record: RolloutRecord
@@ -58,13 +59,16 @@ class SoakWatch:
 
     def are_sound(self, clusters: Iterable[str]) -> bool:
         """Return whether the finished ones of these clusters still have the change, and are healthy."""
-        records, now = self.record.clusters, self.clock.now()
+        records = self.record.clusters
+        now = self.clock.now()
         finished = [name for name in clusters if records[name].finished]
-        watched = [name for name in finished if self._others_follow() or not records[name].soaked]
-        stale = [name for name in watched if name not in self._sampled_at or now - self._sampled_at[name] > FRESH_S]
+        watched = [name for name in finished if self._has_unfinished_clusters() or not records[name].soaked]
+        stale = [
+            name for name in watched if name not in self._sampled_at or now - self._sampled_at[name] > MAX_SAMPLE_AGE_S
+        ]
         for name, sample in run_all(stale, self._confirmed_sample).items():
             self._sampled_at[name] = self.clock.now()
-            self._judge(name, sample)
+            self._evaluate(name, sample)
         return not any(name in self.standing.unhealthy or name in self.standing.unproven for name in watched)
 
     def is_proven(self, stage: FleetStage) -> bool:
@@ -80,13 +84,13 @@ class SoakWatch:
                 self.standing.waiting[name] = f"soaks until {end:%a %Y-%m-%d %H:%M} UTC"
         return is_sound and all(has_soaked(record, stage) for record in records.values())
 
-    def _others_follow(self) -> bool:
+    def _has_unfinished_clusters(self) -> bool:
         return not all(self.record.clusters[name].finished for name in self.rollout.clusters)
 
     def _failures(self, record: ClusterRecord, sample: HealthSample) -> tuple[str, str]:
         """Return what is wrong with the nodes and checks, and with the workloads."""
         accepted = accepted_subjects(record.accepted, UNHEALTHY)
-        ignores_known = record.ignores_known or not self._others_follow()
+        ignores_known = record.ignores_known or not self._has_unfinished_clusters()
         workloads = sample.regressions(record.baseline, accepted)
         if record.has_baseline and not (record.baseline and sample.health):
             workloads = [f"its workloads cannot be compared here; call the rollout as {record.started_by}"]
@@ -94,29 +98,36 @@ class SoakWatch:
 
     def _confirmed_sample(self, name: str) -> HealthSample:
         """Look twice before a workload restarts a soak that has begun: its pod may only be restarting."""
-        record, cluster = self.record.clusters[name], self.rollout.clusters[name]
+        record = self.record.clusters[name]
+        cluster = self.rollout.clusters[name]
         sample = self.sample_health(cluster)
-        of_checks, of_workloads = self._failures(record, sample)
-        if record.healthy_since is None or of_checks or not of_workloads:
+        check_failure, workload_failure = self._failures(record, sample)
+        if record.healthy_since is None or check_failure or not workload_failure:
             return sample
-        self.clock.sleep(SECOND_LOOK_S)
+        self.clock.sleep(RECHECK_DELAY_S)
         return self.sample_health(cluster)
 
-    def _judge(self, name: str, sample: HealthSample) -> None:
-        record, cluster, standing = self.record.clusters[name], self.rollout.clusters[name], self.standing
+    def _evaluate(self, name: str, sample: HealthSample) -> None:
+        record = self.record.clusters[name]
+        cluster = self.rollout.clusters[name]
+        standing = self.standing
         standing.unhealthy.pop(name, None)
         standing.unproven.pop(name, None)
         if sample.identity not in ("", record.identity):
             standing.unhealthy[name] = "its context leads to another cluster than the one that was changed"
             return
-        if lost := record.lost or proof.lost_version(cluster, record, sample):
-            standing.unproven[name], record.soaked = lost, False
-        elif record.change != cluster.change and self._others_follow():
+        if lost := record.lost or proof.why_version_lost(cluster, record, sample):
+            standing.unproven[name] = lost
+            record.soaked = False
+        elif record.change != cluster.change and self._has_unfinished_clusters():
             standing.unproven[name] = proof.OUTDATED
         if sample.version and not (record.version or lost):
-            record.version, record.version_at = sample.version, self.clock.wall()
+            record.version = sample.version
+            record.version_at = self.clock.wall()
             record.kubelet = str(proof.oldest_kubelet(sample, record.version_at) or "")
-        if failure := next(filter(None, self._failures(record, sample)), ""):
+        check_failure, workload_failure = self._failures(record, sample)
+        failure = check_failure or workload_failure
+        if failure:
             standing.unhealthy[name] = failure
         if not sample.errors:
             record.known = sample.still_known(record.known)
@@ -128,7 +139,10 @@ def _count_sample(record: ClusterRecord, now: float, *, is_good: bool) -> None:
     if not is_good:
         if record.healthy_since is not None:
             record.soak_restarts += 1
-        record.healthy_since, record.sampled_at, record.samples, record.longest_gap_s = None, None, 0, 0.0
+        record.healthy_since = None
+        record.sampled_at = None
+        record.samples = 0
+        record.longest_gap_s = 0.0
         return
     if record.healthy_since is None:
         record.healthy_since = now

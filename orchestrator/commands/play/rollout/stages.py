@@ -1,4 +1,8 @@
-"""Move a rollout forward: resume and start the runs that are due."""
+"""Move a rollout forward: resume and start the runs that are due.
+
+A stage is due once all earlier ones are "proven": their clusters have finished the playbook, still have its change,
+and have stayed healthy for the stage's soak time.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,7 @@ class StageRunner:
     clock: Clock
     stop: Stop
     log: Callable[[str, str], None]  # shows a line about a cluster
-    home: str
+    home: str  # identifies where this process keeps its journals; see `ClusterRecord.home`
     owner: str
     retried: Collection[str] = ()  # the clusters of `--retry`
     _standing: Standing = field(default_factory=lambda: Standing({}))
@@ -58,16 +62,18 @@ class StageRunner:
         self._refresh()
         if standing.hold and standing.hold.state is HoldState.ABANDONED:
             return standing
-        for name in self.retried if not standing.hold else ():
-            self._start_over_if_needed(name)
+        if not standing.hold:
+            for name in self.retried:
+                self._start_over_if_needed(name)
         # If the fleet file has changed, a run that has begun may come after a stage that has to wait.
         for stage in self.rollout.stages:
             self._run_stage(stage)
         if not self.stop.soft:
             proven = [self._soak.is_proven(stage) for stage in self.rollout.stages]
             standing.finished = all(proven)
-        for name in self.rollout.clusters if standing.finished else ():
-            self._record(name).soaked = True
+        if standing.finished:
+            for name in self.rollout.clusters:
+                self._record(name).soaked = True
         self._save()
         return standing
 
@@ -81,6 +87,9 @@ class StageRunner:
     def _stages_before(self, name: str) -> list[FleetStage]:
         return list(takewhile(lambda stage: name not in stage.clusters, self.rollout.stages))
 
+    def _clusters_before(self, name: str) -> list[str]:
+        return [other for stage in self._stages_before(name) for other in stage.clusters]
+
     def _save(self) -> None:
         self.file.save()
         write_progress(self.journal, self.rollout, self.file.record)
@@ -90,47 +99,49 @@ class StageRunner:
 
     def _refresh(self) -> None:
         """Find out what the runs and other operators have done."""
-        standing, clusters = self._standing, self.rollout.clusters
+        standing = self._standing
+        clusters = self.rollout.clusters
         if not all(self._record(name).soaked for name in clusters):
             self.shared.exchange(clusters)
         self._read_hold()
         self._soak.forget_samples()
-        found = self.executor.states()
+        reported_runs = self.executor.states()
         for name, cluster in clusters.items():
             if name not in standing.tried or self._record(name).finished:
                 run_name = proof.for_run(cluster, self._record(name)).run_name
-                standing.runs[name] = self._known_run(name, found.get(run_name))
+                standing.runs[name] = self._known_run(name, reported_runs.get(run_name))
         self._save()
 
     def _read_hold(self) -> None:
         hold = self.shared.hold()
         self._standing.hold = hold if hold and hold.stops else None
 
-    def _known_run(self, name: str, found: ClusterRun | None) -> ClusterRun:
+    def _known_run(self, name: str, reported: ClusterRun | None) -> ClusterRun:
+        """Return the state of a cluster's run, from its records and from what the executor has `reported`."""
         record = self._record(name)
         self._standing.elsewhere.discard(name)
         if record.started and record.home != self.home and not record.finished:
             self._standing.elsewhere.add(name)
             self._standing.waiting[name] = f"{record.started_by} has its journal; if that is gone: --retry {name}"
             return ClusterRun(RunState.FAILED if record.state in FAILURES else RunState.RUNNING, record.run, record.why)
-        if found and found.state is RunState.FINISHED and not record.finished:
-            self._remember(name, found)
+        if reported and reported.state is RunState.FINISHED and not record.finished:
+            self._record_result(name, reported)
         if record.finished:
-            undone = "its run was undone" if found and found.undone else ""
-            record.lost = record.lost or self.shared.why_taken_back(name) or undone
+            undone = "its run was undone" if reported and reported.undone else ""
+            record.lost = record.lost or self.shared.why_reverted(name) or undone
             return ClusterRun(RunState.FINISHED, record.run)
         records = self.shared.seen.get(name, {})
-        decision = in_force(records, found.id if found else record.run)
-        if self.rollout.on and found and found.state is RunState.REFUSED:  # a Job does not tell the ID of its run
+        decision = in_force(records, reported.id if reported else record.run)
+        if self.rollout.on and reported and reported.state is RunState.REFUSED:  # a Job does not tell the ID of its run
             decision = abandoned_playbook(records, record.started_at)
         if decision:
             return ClusterRun(RunState.FAILED, decision.subject, f"its run was {decision}", undone=True)
-        if found is None and record.state == RunState.FAILED:
+        if reported is None and record.state == RunState.FAILED:
             return ClusterRun(RunState.FAILED, record.run, "its Job or its journal no longer exists")
-        if record.refused and (found is None or found.state is RunState.REFUSED):
-            found = ClusterRun(RunState.REFUSED, record.run, record.refused)
-        self._note_beginning(name, found or ClusterRun())
-        return found or ClusterRun()
+        if record.refused and (reported is None or reported.state is RunState.REFUSED):
+            reported = ClusterRun(RunState.REFUSED, record.run, record.refused)
+        self._note_beginning(name, reported or ClusterRun())
+        return reported or ClusterRun()
 
     def _note_beginning(self, name: str, run: ClusterRun) -> None:
         """End the soak of the earlier stages once a cluster really has a run. A refused start changes nothing."""
@@ -139,21 +150,25 @@ class StageRunner:
             return
         record.begun = bool(run.id) and run.state is not RunState.REFUSED
         record.started = record.begun or (record.started and run.state is not RunState.REFUSED)
-        for stage in self._stages_before(name) if record.begun else ():
+        if not record.begun:
+            return
+        for stage in self._stages_before(name):
             for earlier in map(self._record, stage.clusters):
                 earlier.soaked = has_soaked(earlier, stage)
 
-    def _remember(self, name: str, run: ClusterRun) -> None:
+    def _record_result(self, name: str, run: ClusterRun) -> None:
         record = self._record(name)
         self._note_beginning(name, run)
         record.run = run.id or record.run
         record.finished = run.state is RunState.FINISHED
         record.refused = "its last start was refused" if run.state is RunState.REFUSED else ""
-        record.state, record.why = run.state.value, ""
+        record.state = run.state.value
+        record.why = ""
 
     def _start_over_if_needed(self, name: str) -> None:
         """Make a cluster pending again, if it lacks the change and has no run that could be resumed."""
         standing = self._standing
+        # Both checks are only called to update `standing.unproven`.
         self._soak.are_sound([name])
         if self._record(name).begun and not self._record(name).finished:
             self._is_still_proven(name)
@@ -171,7 +186,8 @@ class StageRunner:
 
         def run_if_allowed(name: str) -> None:
             with self._mutex:
-                if not (self._may_resume(name) or self._may_start(stage, name)) or not self._claim(name):
+                may_run = self._may_resume(name) or self._may_start(stage, name)
+                if not may_run or not self._claim(name):
                     return
                 attempt = self._record(name).attempt
             run = standing.runs[name] = self._run(name)
@@ -179,21 +195,22 @@ class StageRunner:
                 if run.state is RunState.RUNNING:
                     standing.elsewhere.add(name)
                 if self._record(name).attempt == attempt:
-                    self._remember(name, run)
+                    self._record_result(name, run)
                 self._refresh()
 
         # Again after each round: meanwhile, a window may have opened, or a failure may have been resolved.
         while True:
-            before = len(standing.tried)
-            left = [name for name in stage.clusters if name not in standing.tried]
-            left.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
-            run_all(left, run_if_allowed, at_once=stage.parallel)
-            if len(standing.tried) == before:
+            tried_before = len(standing.tried)
+            untried = [name for name in stage.clusters if name not in standing.tried]
+            untried.sort(key=lambda name: standing.runs[name].state is RunState.PENDING)
+            run_all(untried, run_if_allowed, at_once=stage.parallel)
+            if len(standing.tried) == tried_before:
                 return
 
     def _may_resume(self, name: str) -> bool:
         """Return whether an interrupted run continues. It skips the queue, as a node may be out of service."""
-        standing, run = self._standing, self._standing.runs[name]
+        standing = self._standing
+        run = self._standing.runs[name]
         if self._is_held(name) or name in standing.elsewhere or run.undone:
             return False
         if run.state is RunState.STOPPED or (run.state is RunState.FAILED and name in self.retried):
@@ -204,7 +221,7 @@ class StageRunner:
         """Return whether the earlier stages still have the change of a run that has begun. A run keeps its playbook."""
         standing = self._standing
         for stage in self._stages_before(name):
-            self._soak.are_sound(stage.clusters)
+            self._soak.are_sound(stage.clusters)  # updates `standing.unhealthy`
             for other in stage.clusters:
                 record = self._record(other)
                 if not (record.finished or record.attempt):  # it was added to the fleet file later
@@ -219,30 +236,36 @@ class StageRunner:
 
     def _are_decisions_known(self, name: str) -> bool:
         """Return whether the earlier stages could be asked for undos and holds."""
-        for other in (other for stage in self._stages_before(name) for other in stage.clusters):
+        for other in self._clusters_before(name):
             if error := self.shared.errors.get(other):
                 self._standing.blocked[name] = f"cannot read the records in {other}: {error}"
                 return False
         return True
 
     def _may_start(self, stage: FleetStage, name: str) -> bool:
-        standing, record, cluster = self._standing, self._record(name), self.rollout.clusters[name]
+        """Return whether the cluster's run may start now. Note in the standing what it waits for."""
+        standing = self._standing
+        record = self._record(name)
+        cluster = self.rollout.clusters[name]
         if standing.runs[name].state not in (RunState.PENDING, RunState.PAUSED, RunState.REFUSED):
             return False
         standing.waiting.pop(name, None)
         standing.blocked.pop(name, None)
-        if self._is_held(name) or self._is_held_up(stage, name) or not self._is_due(stage, name):
+        if self._is_held(name) or self._is_blocked_by_other_run(stage, name) or not self._is_due(stage, name):
             return False
         if stage.approval and not record.approved_by:
-            standing.waiting[name], standing.to_approve = "waits for approval", stage.name
-        elif closed := self._closed_window(cluster):
+            standing.waiting[name] = "waits for approval"
+            standing.to_approve = stage.name
+        elif closed := self._why_window_closed(cluster):
             standing.waiting[name] = closed
         elif not record.begun and (why := self._prepare_start(stage, name)):
             standing.blocked[name] = why
-        elif chooser := proof.patch_chooser(cluster, record, {peer: self._record(peer) for peer in stage.clusters}):
+        elif chooser := proof.peer_choosing_patch(
+            cluster, record, {peer: self._record(peer) for peer in stage.clusters}
+        ):
             standing.waiting[name] = f"waits for {chooser}, to get the same patch release"
         else:
-            return not self._is_held_up(stage, name)  # the samples take a while
+            return not self._is_blocked_by_other_run(stage, name)  # the samples take a while
         return False
 
     def _is_held(self, name: str) -> bool:
@@ -254,9 +277,10 @@ class StageRunner:
             return True
         return self.stop.soft or self._standing.hold is not None
 
-    def _is_held_up(self, stage: FleetStage, name: str) -> bool:
+    def _is_blocked_by_other_run(self, stage: FleetStage, name: str) -> bool:
         """Return whether the run of another cluster keeps this one from starting."""
-        standing, runs = self._standing, self._standing.runs
+        standing = self._standing
+        runs = self._standing.runs
         # A cluster that starts over must not wait for the later stages, which are waiting for it.
         others = set(stage.clusters if self._record(name).attempt else runs)
         if standing.elsewhere & others or any(runs[other].state is RunState.FAILED for other in others):
@@ -264,59 +288,73 @@ class StageRunner:
         return runs[name].state is RunState.PENDING and not set(standing.failed).isdisjoint(stage.clusters)
 
     def _is_due(self, stage: FleetStage, name: str) -> bool:
+        """Return whether the earlier stages are proven, and the finished clusters of this one are still healthy."""
         earlier = self._stages_before(name)
         if not all(map(self._soak.is_proven, earlier)) or not self._soak.are_sound(stage.clusters):
             return False
         return self._is_still_proven(name) if self._record(name).begun else self._are_decisions_known(name)
 
-    def _closed_window(self, cluster: RolloutCluster) -> str:
+    def _why_window_closed(self, cluster: RolloutCluster) -> str:
         if not cluster.window:
             return ""
-        hours, now = window.parse(cluster.window), self.clock.wall()
+        hours = window.parse(cluster.window)
+        now = self.clock.wall()
         if hours.closes_at(now) is not None:
             return ""
         return f"its window opens on {hours.moment(hours.opens_at(now)):%a %Y-%m-%d %H:%M %Z}"
 
     def _prepare_start(self, stage: FleetStage, name: str) -> str:
         """Record the cluster's baseline, and what it is to get. Return why it must not get that, or ""."""
-        record, cluster, clusters = self._record(name), self.rollout.clusters[name], self.rollout.clusters
-        earlier = [(clusters[n], self._record(n)) for each in self._stages_before(name) for n in each.clusters]
-        peers = [(clusters[n], self._record(n)) for n in stage.clusters if self._record(n).finished]
-        if why := proof.unproven_variable(cluster, record, earlier, self.rollout.key):
+        record = self._record(name)
+        cluster = self.rollout.clusters[name]
+        clusters = self.rollout.clusters
+        earlier = [(clusters[other], self._record(other)) for other in self._clusters_before(name)]
+        peers = [(clusters[peer], self._record(peer)) for peer in stage.clusters if self._record(peer).finished]
+        if why := proof.why_variable_unproven(cluster, record, earlier, self.rollout.key):
             return why
         sample = self.sample_health(cluster)
         if not sample.identity:
             return sample.errors[0]
-        if why := proof.unproven_version(cluster, record, sample.version, earlier):
+        if why := proof.why_version_unproven(cluster, record, sample.version, earlier):
             return why
-        exact = proof.proven_version(cluster, sample.version, earlier) or proof.proven_version(
-            cluster, sample.version, peers
-        )
+        exact = proof.proven_version(cluster, sample.version, earlier)
+        if exact is None:
+            exact = proof.proven_version(cluster, sample.version, peers)
         record.target = str(exact).removeprefix("v") if exact else proof.requested_version(cluster)
-        record.change, record.proven_by = cluster.change, {other.name: its.proof for other, its in earlier}
+        record.change = cluster.change
+        record.proven_by = {other.name: other_record.proof for other, other_record in earlier}
         record.started_at = self.clock.wall()
+        self._record_baseline(name, sample)
+        return ""
+
+    def _record_baseline(self, name: str, sample: HealthSample) -> None:
+        """Record the cluster's health before its run, for comparison during the soak."""
+        record = self._record(name)
         if not record.attempt:  # otherwise, what the first attempt broke still counts
-            record.known, record.baseline = sample.first_known(), self.shared.unrepaired_baseline(name)
+            record.known = sample.keys_before_run()
+            record.baseline = self.shared.unrepaired_baseline(name)
         if sample.health:
             health = with_earlier(sample.health, record.baseline) if record.baseline else sample.health
             record.baseline = msgspec.structs.replace(health, restarts={})
         record.has_baseline = sample.health is not None
-        return ""
 
     def _claim(self, name: str) -> bool:
         """Record in the cluster that this machine carries out its run. Return False if it must not after all."""
-        standing, record = self._standing, self._record(name)
+        standing = self._standing
+        record = self._record(name)
         attempt = record.attempt
-        record.started, record.home, record.started_by = True, self.home, self.owner
+        record.started = True
+        record.home = self.home
+        record.started_by = self.owner
         record.state = record.rollout_state = RunState.RUNNING.value
         record.why = ""
         self.file.save()
         # Somebody may have decided otherwise during the samples.
-        earlier = [other for stage in self._stages_before(name) for other in stage.clusters]
+        earlier = self._clusters_before(name)
         proving = [other for other in earlier if self._record(other).finished]
         self.shared.exchange([name, *earlier])
         self._read_hold()
-        is_withdrawn = any(not self._record(other).finished or self.shared.why_taken_back(other) for other in proving)
+        is_withdrawn = any(not self._record(other).finished or self.shared.why_reverted(other) for other in proving)
         if (record.home, record.attempt) != (self.home, attempt):
             standing.runs[name] = self._known_run(name, None)
             return False
@@ -333,7 +371,8 @@ class StageRunner:
         return True
 
     def _run(self, name: str) -> ClusterRun:
-        record, errors = self._record(name), []
+        record = self._record(name)
+        errors = []
 
         def show(line: str) -> None:
             if line.startswith(("error: ", "paused: ")):
@@ -347,4 +386,6 @@ class StageRunner:
         except OrchestratorError as err:
             show(f"error: {err}")
             return ClusterRun(RunState.REFUSED, why=str(err))
-        return replace(run, why=errors[0]) if run.state is not RunState.FINISHED and errors and not run.why else run
+        if run.state is not RunState.FINISHED and errors and not run.why:
+            return replace(run, why=errors[0])
+        return run
