@@ -133,6 +133,12 @@ def backup_name(cluster: str, at: float) -> str:
     return f"{safe}-{datetime.fromtimestamp(at, UTC):%Y%m%dT%H%M%SZ}"
 
 
+def split_name(file: str) -> tuple[str, str]:
+    """Return what precedes and follows the last `.db`: `prod.db1` and `.zst` for `prod.db1.db.zst`."""
+    stem, separator, ending = file.rpartition(DATA)
+    return (stem, ending) if separator else (file, "")
+
+
 def is_snapshot_name(file: str) -> bool:
     return bool(_NAME.match(file))
 

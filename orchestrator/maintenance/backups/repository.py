@@ -305,7 +305,8 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
     stored = directory / record.data.file
     plain = directory / f"{record.name}.plain.db"
     repository.fetch(copy.url, record.data, stored)
-    compressed = ".zst" in record.data.file.partition(records.DATA)[2]
+    _, ending = records.split_name(record.data.file)
+    compressed = ".zst" in ending
     if not record.encrypted and not compressed:
         return stored
     part = encryption.unpack(stored, plain, compressed=compressed, identities=identities, limit_bytes=record.size_bytes)

@@ -53,7 +53,8 @@ _SPACE_FACTOR = 1.1
 
 def record_name(file: str) -> str:
     """Return the file name of a snapshot's record."""
-    return file.partition(records.DATA)[0] + records.RECORD
+    stem, _ = records.split_name(file)
+    return stem + records.RECORD
 
 
 def read_record(snapshot: Path | None) -> Record | None:

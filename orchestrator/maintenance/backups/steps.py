@@ -273,7 +273,7 @@ class StoreSnapshot(Converge):
             if target != path:
                 target.unlink(missing_ok=True)
                 part = pack(path, target, level=level, recipients=recipients, sha256=record.sha256)
-            file = f"{record.name}{records.DATA}{target.name.partition(records.DATA)[2]}"
+            file = f"{record.name}{records.DATA}{suffix}"
             self._packed[step.id] = target, msgspec.structs.replace(part, file=file)
         return self._packed[step.id]
 

@@ -164,7 +164,8 @@ def _read_snapshot(repository: Repository, wanted: str, name: str, identities: S
             )
         record = found.record
         display_name = found.record.name
-        file = f"{STAGING}/{name}{records.DATA}{record.data.file.partition(records.DATA)[2]}"
+        _, ending = records.split_name(record.data.file)
+        file = f"{STAGING}/{name}{records.DATA}{ending}"
         stored = default_directory() / file
         stored.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         repository.fetch(found.url, record.data, stored)

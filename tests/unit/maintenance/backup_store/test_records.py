@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from orchestrator.errors import SnapshotInvalid
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.records import Drill, KeyHash, Part, Record
+from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.snapshot_format.snapshot import Peer
 
 AT = 1795521600.0
@@ -250,3 +251,12 @@ def test_record_without_a_required_field_is_refused(field):
 
     with pytest.raises(SnapshotInvalid, match=f"missing required field `{field}`"):
         records.decode(msgspec.json.encode(whole), FILE, "there")
+
+
+@pytest.mark.parametrize("ending", ["", ".zst.age"])
+def test_record_is_found_if_the_name_contains_db(tmp_path, ending):
+    file = f"prod.db1.db{ending}"
+    stored = record(data=Part(file=file, size_bytes=1, sha256="aa"), recovery=None)
+    (tmp_path / "prod.db1.json").write_bytes(records.encode(stored))
+
+    assert read_record(tmp_path / file) == stored
