@@ -8,20 +8,23 @@ from __future__ import annotations
 import heapq
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
 
 from orchestrator.maintenance.snapshot_format.mvcc import fields
-from orchestrator.maintenance.snapshot_format.snapshot import entries
+from orchestrator.maintenance.snapshot_format.snapshot import entries, has_record
 from orchestrator.output.schema import Shape
 
 #: The kind of keys that are not Kubernetes', or have an unknown form.
 OTHER = "(other)"
-#: Where the API server keeps its objects. Source: its flag `--etcd-prefix`, which kubeadm does not set.
+#: Where the API server keeps its objects by default. Source: its flag `--etcd-prefix`, which kubeadm does not set.
 ROOT = "/registry/"
+#: Every cluster has this object, so its key reveals the root.
+_SYSTEM_NAMESPACE = "namespaces/kube-system"
+_SYSTEM_NAMESPACE_KEY = re.compile(rf"(/|/[ -~]+/){_SYSTEM_NAMESPACE}".encode())
 #: Further kinds, namespaces and ciphers are counted as other. A cluster has a few hundred kinds.
 MAX_KINDS = 8192
 MAX_NAMESPACES = 1 << 17
@@ -116,17 +119,35 @@ class Key(msgspec.Struct, frozen=True, gc=False):
         return bool(self.group) and self.kind == f"{self.resource}.{self.group}"
 
 
-def parse_key(key: bytes) -> Key:
+def find_root(path: Path, *, trailer: bool = True) -> str:
+    """Return the `--etcd-prefix` of a snapshot, with a trailing slash; `ROOT` if it has no cluster, or several."""
+    if has_record(path, f"{ROOT}{_SYSTEM_NAMESPACE}".encode(), trailer=trailer):
+        return ROOT
+    matches = (_SYSTEM_NAMESPACE_KEY.fullmatch(entry.key) for entry in entries(path, trailer=trailer))
+    roots = [match[1].decode() for match in matches if match]
+    # Other objects of the same cluster can match too, such as those in a namespace that is called `namespaces`.
+    shortest = min(roots, key=len, default=ROOT)
+    return shortest if all(root.startswith(shortest) for root in roots) else ROOT
+
+
+def object_keys(path: Path, below: str = "", *, trailer: bool = True) -> Iterator[Key]:
+    """Return the objects of a snapshot; with `below`, such as `namespaces/`, only those at that path in the root."""
+    root = find_root(path, trailer=trailer)
+    for entry in entries(path, trailer=trailer, prefix=f"{root}{below}".encode()):
+        yield parse_key(entry.key, root)
+
+
+def parse_key(key: bytes, root: str = ROOT) -> Key:
     """Parse a key. Characters that a terminal would not print are escaped."""
     # Source: Kubernetes' storage: `/registry/RESOURCE/[NAMESPACE/]NAME`, for custom resources with the group before the
     # resource. A group has a dot (validation of CustomResourceDefinitions), the name of a resource has none.
     text = key.decode(errors="backslashreplace")
     if not text.isprintable():
         text = text.encode("unicode_escape").decode()
-    parts = text[len(ROOT) :].split("/")
+    parts = text[len(root) :].split("/")
     depth = 2 if "." in parts[0] or parts[0] == "services" else 1
     names = parts[depth:]
-    if not text.startswith(ROOT) or not all(parts) or len(names) not in (1, 2):
+    if not text.startswith(root) or not all(parts) or len(names) not in (1, 2):
         return Key(OTHER, group="", resource="", namespace="", name=text)
     path = "/".join(parts[:depth])
     if path in _BUILT_IN_BY_PATH:
@@ -208,8 +229,9 @@ def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX
     forms: Counter[str] = Counter()
     ciphers: Counter[Cipher] = Counter()
     largest: list[tuple[int, bytes]] = []
+    root = find_root(path, trailer=trailer)
     for entry in entries(path, trailer=trailer):
-        key = parse_key(entry.key)
+        key = parse_key(entry.key, root)
         size_bytes = len(entry.key) + len(entry.value)
         cipher = parse_cipher(entry.value)
         name = (key.kind, key.group, key.resource)
@@ -244,7 +266,7 @@ def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX
         kinds=tuple(ordered),
         forms=dict(sorted(forms.items())),
         ciphers=dict(sorted(ciphers.items())),
-        largest=tuple((parse_key(key), size) for size, key in sorted(largest, key=lambda e: (-e[0], e[1]))),
+        largest=tuple((parse_key(key, root), size) for size, key in sorted(largest, key=lambda e: (-e[0], e[1]))),
         groups=dict(groups),
     )
 
@@ -264,7 +286,8 @@ def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
 def config_map(path: Path, name: str, *, trailer: bool = True) -> dict[str, str]:
     """Return the data of the ConfigMap `NAMESPACE/NAME`; empty if there is none, or it is encrypted at rest."""
     # Source: k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
-    key = f"{ROOT}configmaps/{name}".encode()
+    root = find_root(path, trailer=trailer)
+    key = f"{root}configmaps/{name}".encode()
     value = next((entry.value for entry in entries(path, trailer=trailer, prefix=key) if entry.key == key), b"")
     try:
         return _string_map(value) if form_of(value) == "protobuf" else {}

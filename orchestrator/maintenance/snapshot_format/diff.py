@@ -13,7 +13,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.decoding import decoder
 from orchestrator.errors import BackupError, FactUnreadable
-from orchestrator.maintenance.snapshot_format.contents import OTHER, Key, parse_key
+from orchestrator.maintenance.snapshot_format.contents import OTHER, Key, find_root, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 
 #: Key, revision, and the `version` that is compared: a hash of the value, or the revision again.
@@ -63,7 +63,7 @@ def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Chan
     """
     old = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(before))
     new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, trailer=trailer))
-    return _changes(old, new, "version != excluded.version")
+    return _changes(old, new, "version != excluded.version", find_root(before))
 
 
 def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
@@ -74,10 +74,10 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
     """
     old = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in entries(before, prefix=b"/"))
     new = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in live)
-    return _changes(old, new, "version < excluded.version")
+    return _changes(old, new, "version < excluded.version", find_root(before))
 
 
-def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
+def _changes(old: _Rows, new: _Rows, differs: str, root: str) -> Iterator[Change]:
     """Compare the keys in a database on disk, because their number is unbounded. `differs` is a condition in SQL."""
     # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
     # Nobody else can open it.
@@ -86,7 +86,7 @@ def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
     update = f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = {differs}"
     try:
         with contextlib.closing(sqlite3.connect("")) as database:
-            database.create_function("sort_key", 1, _sort_key, deterministic=True)
+            database.create_function("sort_key", 1, lambda key: _sort_key(key, root), deterministic=True)
             database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
             database.execute(
                 "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, version,"
@@ -96,16 +96,16 @@ def _changes(old: _Rows, new: _Rows, differs: str) -> Iterator[Change]:
             database.executemany(add.format("after") + update, new)
             changed = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
             for key, before, after in database.execute(changed):
-                yield Change(parse_key(key), before, after)
+                yield Change(parse_key(key, root), before, after)
     except sqlite3.Error as err:
         raise BackupError(
             f"cannot compare the keys on disk: {err}", remedy="free up space in /var/tmp, or set TMPDIR to another disk"
         ) from err
 
 
-def _sort_key(key: bytes) -> str:
+def _sort_key(key: bytes, root: str) -> str:
     """Order keys by kind, namespace and name. The separator sorts before every printable character."""
-    parsed = parse_key(key)
+    parsed = parse_key(key, root)
     return f"{parsed.kind}\1{parsed.namespace}\1{parsed.name}"
 
 

@@ -181,6 +181,18 @@ def prefix_of(key: bytes) -> bytes:
     return prefix if len(prefix) <= MAX_PREFIX_BYTES else b""
 
 
+def has_record(walk: Walk, bucket: Bucket, key: bytes) -> bool:
+    """Return whether any revision has this key. Stop reading at the first one."""
+    for leaf in walk.leaves(bucket):
+        for _, revision, start, stop in leaf.pairs:
+            try:
+                if _key(leaf.body, start, stop) == key:
+                    return True
+            except ValueError as err:
+                raise _damaged(walk, leaf, revision, err) from err
+    return False
+
+
 def last_records(walk: Walk, bucket: Bucket, prefix: bytes) -> bytearray:
     """Mark the last record of each key that begins with `prefix`: return a byte for each record, 1 for these."""
     hashes = [array("q") for _ in range(_SHARDS)]

@@ -140,6 +140,13 @@ def entries(file: Path | BinaryIO, *, trailer: bool = True, prefix: bytes = b"")
         yield from mvcc.live(second, _buckets(second, source)[b"key"], last)
 
 
+def has_record(file: Path, key: bytes, *, trailer: bool = True) -> bool:
+    """Return whether any revision has this key, even if it was deleted later. This is quick for old keys."""
+    with bbolt.open_source(file) as source:
+        walk = bbolt.Walk(source, _database_bytes(source, trailer=trailer))
+        return mvcc.has_record(walk, _buckets(walk, source)[b"key"], key)
+
+
 def read_membership_buckets(source: Source) -> tuple[tuple[Member, ...], frozenset[int]]:
     """Return the members that a database lists, and the IDs that it lists as removed. No keys are read."""
     walk = bbolt.Walk(source, source.size_bytes)

@@ -73,7 +73,7 @@ def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, t
 
 def _with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
     kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
-    lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.definitions(copy)]
+    lines = [*(f"kind {name}" for name in results.objects_by_resource(kinds)), *server.server_input(copy)]
     output = server.run_on_temporary_server(host, copy, location, _READ_OBJECTS, expected_keys(copy.snapshot), lines)
     result = results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
     if not result.wrong:

@@ -17,13 +17,10 @@ from orchestrator.kube.manifests import applicable, created_again, in_order
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.results import KEYS, check_decryption, describe_failure, require_binaries
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
-from orchestrator.maintenance.snapshot_format.contents import ROOT, Key, parse_key
-from orchestrator.maintenance.snapshot_format.snapshot import entries
+from orchestrator.maintenance.snapshot_format.contents import Key, object_keys
 from orchestrator.shell import script
 from orchestrator.spelling import did_you_mean
 from orchestrator.text import names
-
-NAMESPACES = f"{ROOT}namespaces/".encode()
 
 _GET_OBJECT = script(__file__, "get_object.sh")
 #: Gets all objects in a namespace except events and leases. kubectl prints the kinds that it can read, and errors for
@@ -59,7 +56,7 @@ def extract(
         if wanted.name:
             arguments.append(wanted.name)
         output = server.run_on_temporary_server(
-            location.connect(app), copy, location, job, arguments, server.definitions(copy)
+            location.connect(app), copy, location, job, arguments, server.server_input(copy)
         )
         if not wanted.name:
             extracted = parse_namespace(output, wanted, location.where)
@@ -86,14 +83,14 @@ def _clean_namespace(extracted: Extracted) -> Extracted:
 
 
 def _check_namespace(copy: VerifiedSnapshot, namespace: str) -> None:
-    known = {parse_key(entry.key).name for entry in entries(copy.path, trailer=copy.trailer, prefix=NAMESPACES)}
+    known = {key.name for key in object_keys(copy.path, "namespaces/", trailer=copy.trailer)}
     if namespace not in known:
         hint = did_you_mean(namespace, known, otherwise=f"its namespaces are {names(sorted(known), 20)}")
         raise BadUsage(f"{copy.where} has no namespace {namespace!r}", remedy=hint)
 
 
 def _find_similar(copy: VerifiedSnapshot, wanted: ObjectRef) -> SimilarObjects:
-    return find_similar((parse_key(entry.key) for entry in entries(copy.path, trailer=copy.trailer)), wanted)
+    return find_similar(object_keys(copy.path, trailer=copy.trailer), wanted)
 
 
 def _not_found(copy: VerifiedSnapshot, wanted: ObjectRef, similar: SimilarObjects) -> BadUsage:

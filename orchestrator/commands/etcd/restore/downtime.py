@@ -12,11 +12,10 @@ from orchestrator.errors import ApiError
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import replicated
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.snapshot_format.contents import ROOT, form_of
+from orchestrator.maintenance.snapshot_format.contents import ROOT, find_root, form_of
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 from orchestrator.text import names
 
-_PREFIX = f"{ROOT}pods/".encode()
 _MAX_NAMES = 12
 UNKNOWN = "unknown, because pods cannot be listed. Pods that are newer than the snapshot are replaced"
 
@@ -27,13 +26,14 @@ def workload_downtime(reader: ClusterReader, snapshot: VerifiedSnapshot) -> str:
         pods = reader.pods()
     except ApiError:
         return UNKNOWN
-    stored = entries(snapshot.path, trailer=snapshot.trailer, prefix=_PREFIX)
-    return describe_downtime(pods, ((entry.key, entry.value) for entry in stored))
+    root = find_root(snapshot.path, trailer=snapshot.trailer)
+    stored = entries(snapshot.path, trailer=snapshot.trailer, prefix=f"{root}pods/".encode())
+    return describe_downtime(pods, ((entry.key, entry.value) for entry in stored), root)
 
 
-def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]) -> str:
+def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]], root: str = ROOT) -> str:
     """Compare the running pods with the keys and values of the pods in a snapshot."""
-    serving = {_PREFIX + pod.key.encode(): pod for pod in pods if pod.ready and not pod.mirror}
+    serving = {f"{root}pods/{pod.key}".encode(): pod for pod in pods if pod.ready and not pod.mirror}
     unchanged = set()
     encrypted = False
     for key, value in stored:

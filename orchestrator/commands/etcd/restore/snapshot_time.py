@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from orchestrator.maintenance.snapshot_format.contents import ROOT, form_of
+from orchestrator.maintenance.snapshot_format.contents import find_root, form_of
 from orchestrator.maintenance.snapshot_format.mvcc import fields
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 
@@ -21,7 +21,8 @@ def last_heartbeat(path: Path, *, trailer: bool = True) -> float | None:
 
     Kubelets and leaders renew theirs every few seconds, so this is close to the time of the snapshot.
     """
-    leases = entries(path, trailer=trailer, prefix=f"{ROOT}leases/".encode())
+    root = find_root(path, trailer=trailer)
+    leases = entries(path, trailer=trailer, prefix=f"{root}leases/".encode())
     times = [at for lease in leases if (at := _renew_time(lease.value)) is not None]
     # Entries come in the order of their last change. The highest time could be that of a node with a wrong clock.
     return times[-1] if times else None

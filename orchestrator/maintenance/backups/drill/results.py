@@ -182,6 +182,8 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
             problems.append(f"{name}: {counts[name]} objects, but {number} in the snapshot")
     accounted_for = {*counts, *unread, *failed}
     problems += [f"{name}: not read" for name in expected if name not in accounted_for]
+    if not problems and not any(counts.values()):
+        problems.append("the API server read no objects: the snapshot has none, or its --etcd-prefix is unknown")
     version = _GIT_VERSION.search(parts.text("kubernetes"))
     server = ApiServerShape(
         version=version[1] if version else "",

@@ -14,7 +14,8 @@ serve_api() {
   for plugin in MutatingAdmissionWebhook ValidatingAdmissionWebhook MutatingAdmissionPolicy ValidatingAdmissionPolicy; do
     ! grep -q "$plugin" help || off=$off,$plugin
   done
-  start_server
+  etcd_prefix=$(sed -n 's/^prefix //p' input)
+  start_server ${etcd_prefix:+"--etcd-prefix=$etcd_prefix"}
   # Do not wait for its caches or KMS plugins. If Secrets cannot be decrypted, their cache never fills, but everything
   # else can still be read. A request for Secrets then returns the error.
   # Source: k8s.io/apiserver 1.37, `server/options/encryptionconfig`: KMS v2 plugins share one check; v1 has one each.

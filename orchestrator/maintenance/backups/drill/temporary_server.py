@@ -14,8 +14,7 @@ from orchestrator.maintenance.backups import recovery_set
 from orchestrator.maintenance.backups.offline_etcd import ensure_address_known
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING
-from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
-from orchestrator.maintenance.snapshot_format.snapshot import entries
+from orchestrator.maintenance.snapshot_format.contents import find_root, object_keys
 from orchestrator.shell import invocation, script
 
 _MIB = 1 << 20
@@ -62,11 +61,11 @@ def resolve_location(
     return replace(location, node=node)
 
 
-def definitions(copy: VerifiedSnapshot) -> list[str]:
-    """List the CustomResourceDefinitions of a snapshot, as `input_lines` for `run_on_temporary_server`."""
-    prefix = f"{ROOT}apiextensions.k8s.io/customresourcedefinitions/".encode()
-    crds = entries(copy.path, trailer=copy.trailer, prefix=prefix)
-    return [f"definition {parse_key(entry.key).name}" for entry in crds]
+def server_input(copy: VerifiedSnapshot) -> list[str]:
+    """Return the `input_lines` that serve_api.sh needs: the snapshot's `--etcd-prefix` and its CRDs."""
+    etcd_prefix = find_root(copy.path, trailer=copy.trailer).rstrip("/") or "/"
+    crds = object_keys(copy.path, "apiextensions.k8s.io/customresourcedefinitions/", trailer=copy.trailer)
+    return [f"prefix {etcd_prefix}", *(f"definition {crd.name}" for crd in crds)]
 
 
 def run_on_temporary_server(
@@ -80,7 +79,7 @@ def run_on_temporary_server(
     """Run the script `job` against a temporary etcd, and return its output: sections, the first about etcd's start.
 
     The script must declare that it runs after with_etcd.sh. If it starts an API server, pass `input_lines`, which
-    become its standard input. serve_api.sh waits for the CRDs that `definitions` lists there. The output of such a
+    become its standard input. serve_api.sh waits for the CRDs that `server_input` lists there. The output of such a
     script may contain Secrets.
     """
     here = location.here

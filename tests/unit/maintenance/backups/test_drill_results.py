@@ -279,3 +279,9 @@ def test_api_server_that_did_not_start_fails():
 
     assert "kube-apiserver failed: x" in summary(found)
     assert found.api_server is None
+
+
+def test_api_server_that_read_no_objects_fails():
+    result = add_api_server(compare("s", "cp-1", etcds(), EXPECTED, None), servers({}), [kind("(other)", "", 3)])
+
+    assert not result.ok

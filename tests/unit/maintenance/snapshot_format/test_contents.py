@@ -19,7 +19,7 @@ from orchestrator.maintenance.snapshot_format.contents import (
     parse_key,
 )
 from orchestrator.maintenance.snapshot_format.diff import LiveKey, compare, compare_live, parse_live
-from tests.fakes.boltfiles import Keys, database, snapshot
+from tests.fakes.boltfiles import Keys, config_map, database, snapshot
 
 POD = b"/registry/pods/default/"
 SECRET = b"/registry/secrets/default/"
@@ -358,3 +358,21 @@ def test_a_live_key_differs_when_its_revision_is_newer(saved):
     ]
     older = parse_live([answer((POD + b"same", 1), (POD + b"written", 1), (POD + b"gone", 1))])
     assert list(compare_live(saved(keys), older.keys)) == []
+
+
+@pytest.mark.parametrize("root", [b"/", b"/prod/east/", b"/registry/east/", b"/kubernetes.io/"])
+def test_objects_are_found_below_a_custom_etcd_prefix(saved, root):
+    keys = Keys().put(root + b"namespaces/kube-system")
+    before = saved(keys, "before.db")
+    after = saved(keys.put(root + b"configmaps/namespaces/kube-system", config_map(a="b")))
+
+    assert [kind.kind for kind in count_objects(after).kinds] == ["ConfigMap", "Namespace"]
+    assert contents.config_map(after, "namespaces/kube-system") == {"a": "b"}
+    assert [change.key.kind for change in compare(before, after)] == ["ConfigMap"]
+
+
+@pytest.mark.parametrize("second", [b"/registry/", b"/west/"])
+def test_etcd_prefix_is_not_guessed_if_clusters_share_etcd(saved, second):
+    keys = Keys().put(b"/east/namespaces/kube-system").put(second + b"namespaces/kube-system")
+
+    assert contents.find_root(saved(keys)) == "/registry/"
