@@ -84,11 +84,11 @@ def _findings(app: Connection, commands: Sequence[str]) -> Iterator[Finding]:
     try:
         info = app.server_info()
         info.server()
+        answer = info.server()  # time a second request, because the first one also opened the connection
     except OrchestratorError as err:
         yield _failure("connection", err)
         yield from _check_expiry(app, "")
         return
-    answer = info.server()  # time a second request, because the first one also opened the connection
     yield checks.connection(app.session.server, answer)
     yield checks.clock(answer.ahead_s)
     yield checks.server_version(answer.version)

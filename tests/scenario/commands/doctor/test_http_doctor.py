@@ -285,3 +285,11 @@ def test_k3s_renews_its_certificates_by_a_restart(tmp_path):
 
     assert found["server version"].severity is Severity.NOTE
     assert "systemctl restart k3s" in found["server certificate"].remedy
+
+
+def test_failure_of_the_second_request_is_a_finding(api, tmp_path):
+    api.on("GET", "/version", ok({"gitVersion": "v1.37.2"}), said(403, "forbidden"))
+
+    found = examined(api.kubeconfig(tmp_path))
+
+    assert found["connection"].severity is Severity.ERROR
