@@ -43,7 +43,8 @@ from orchestrator.text import elapsed, names, shorten
 GRACE_S = 30
 #: The delay before a host powers off. It lets the run finish, even if the run needs that host for its lock or for SSH.
 POWEROFF_S = 10
-FILE_S = 60.0
+#: For `--timeout 0`. A command on a host needs a finite limit, so it gets a week.
+_NO_LIMIT_S = 7 * 24 * 3600.0
 #: The longest quote from Kubernetes or from a log, in characters.
 MAX_CAUSE_LENGTH = 120
 
@@ -74,7 +75,7 @@ def failing_unit(reader: ClusterReader, host: str, units: Sequence[str]) -> str:
 def _run(writer: ClusterWriter, step: Step[Any], run: StepContext, argv: Sequence[str], stdin: bytes = b"") -> None:
     run.guard()
     remedy = f"fix the problem on {step.node}, then resume"
-    run_command(writer, step.node, argv, stdin=stdin, timeout_s=step.timeout_s or FILE_S, remedy=remedy)
+    run_command(writer, step.node, argv, stdin=stdin, timeout_s=step.timeout_s or _NO_LIMIT_S, remedy=remedy)
 
 
 class WriteRecord(Converge):
