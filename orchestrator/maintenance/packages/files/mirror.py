@@ -39,7 +39,10 @@ class Mirror:
         self._read = cache(self._read_uncached)
 
     def version(self, wanted: str) -> Version | None:
-        """Return the version if the server has it, or its newest of a minor version such as `1.37`."""
+        """Resolve a minor version such as `1.37` to the server's newest release of it; None if it lists none.
+
+        An exact version is returned unchecked: only `file`, which knows the architecture, can tell whether it exists.
+        """
         # Source: kubernetes.io, "Download Kubernetes": `stable-1.37.txt` has the newest release of a minor version.
         version = parse(wanted)
         if version and wanted.removeprefix("v") == minor(version):
