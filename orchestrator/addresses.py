@@ -32,3 +32,8 @@ def is_loopback(host: str) -> bool:
 def is_loopback_url(url: str) -> bool:
     """Return whether a URL points to the host that uses it."""
     return is_loopback(split_url(url)[0])
+
+
+def join_host_port(host: str, port: int | str) -> str:
+    """Return `HOST:PORT`, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,6 +1,6 @@
 import pytest
 
-from orchestrator.addresses import is_loopback_url, split_url
+from orchestrator.addresses import is_loopback_url, join_host_port, split_url
 
 
 @pytest.mark.parametrize(
@@ -24,3 +24,8 @@ def test_loopback_url_is_recognized(url):
 @pytest.mark.parametrize("url", ["https://127.lb.test:6443", "https://localhost.test", "https://198.18.0.1", ""])
 def test_other_urls_are_not_loopback(url):
     assert not is_loopback_url(url)
+
+
+@pytest.mark.parametrize(("host", "joined"), [("fd00::1", "[fd00::1]:443"), ("10.0.0.1", "10.0.0.1:443")])
+def test_only_ipv6_addresses_get_brackets(host, joined):
+    assert join_host_port(host, 443) == joined

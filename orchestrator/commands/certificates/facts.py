@@ -15,10 +15,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from orchestrator import suggest
+from orchestrator.addresses import join_host_port
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.kube.pem import load_certificates
+from orchestrator.maintenance.api_port import api_port
 
 ADMIN_CONF = "/etc/kubernetes/admin.conf"
 CONTROLLER_MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
@@ -239,9 +241,7 @@ class HostCertificates:
     def api_server(self) -> str:
         """`ADDRESS:PORT` of the host's API server."""
         flags = self.flags["kube-apiserver"]
-        address = flags.get("advertise-address", "")
-        host = f"[{address}]" if ":" in address else address
-        return f"{host}:{flags.get('secure-port', '6443')}"
+        return join_host_port(flags.get("advertise-address", ""), api_port(flags))
 
     @property
     def service_address(self) -> str:

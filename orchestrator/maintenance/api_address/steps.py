@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from orchestrator import suggest
+from orchestrator.addresses import join_host_port
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -47,8 +48,7 @@ class HandOverAddress(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         address = step.params.virtual_ip
-        url_host = f"[{address}]" if ":" in address else address
-        url = f"https://{url_host}:{step.params.port}"
+        url = f"https://{join_host_port(address, step.params.port)}"
         assigned = read_addresses(reader, step.node, url).assigned
         if address not in assigned:
             return self.Facts()

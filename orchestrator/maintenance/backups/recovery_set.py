@@ -21,6 +21,7 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.maintenance.api_port import api_port
 
 #: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
 PKI = HostLayout().pki
@@ -174,7 +175,7 @@ def parse_set(texts: Mapping[str, str], files: Collection[str]) -> RecoverySetIn
         manifests=manifests,
         configuration=configuration.text,
         api_version=configuration.api_version,
-        port=server.flag("secure-port") or "6443",
+        port=str(api_port(server.flags)),
         runtime=_first_match(_RUNTIME_ENDPOINT, kubelet),
         provider=_first_match(_PROVIDER_ID_FLAG, kubelet),
         hostname_override="--hostname-override" in kubelet,

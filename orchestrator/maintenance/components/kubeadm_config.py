@@ -1,9 +1,10 @@
-"""Change kubeadm's ClusterConfiguration, which later upgrades read."""
+"""Read and change kubeadm's ClusterConfiguration, which later upgrades use."""
 
 from __future__ import annotations
 
 import msgspec
 
+from orchestrator.cluster.facts.kubeadm import load_configuration
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.host import check_result
 
@@ -17,3 +18,8 @@ def write_cluster_configuration(writer: ClusterWriter, node: str, configuration:
     host = writer.host(node)
     done = host.run(argv, timeout_s=60.0, stdin=patch, repeatable=True)
     check_result(host, done, remedy=f"check that kubectl works on {node}, then resume")
+
+
+def configured_version(configuration: str) -> str:
+    """Return the Kubernetes version in a ClusterConfiguration; "" if it has none."""
+    return str((load_configuration(configuration) or {}).get("kubernetesVersion") or "")

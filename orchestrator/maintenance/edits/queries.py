@@ -18,6 +18,7 @@ from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Query, Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable
+from orchestrator.maintenance.api_port import api_port
 from orchestrator.maintenance.edits import archive, patches
 from orchestrator.maintenance.edits.patches import PatchFiles
 from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document
@@ -167,13 +168,12 @@ class Kubeadm:
                     component.pop(key, None)
         annotation = str((self.api_server.metadata.get("annotations") or {}).get(_ENDPOINT, ""))
         address, _, port = annotation.rpartition(":")
-        port = port or self.api_server.flag("secure-port")
         node = {
             "apiVersion": cluster.get("apiVersion"),
             "kind": "InitConfiguration",
             "localAPIEndpoint": {
                 "advertiseAddress": address.strip("[]") or self.api_server.flag("advertise-address"),
-                "bindPort": int(port) if port.isdigit() else 6443,
+                "bindPort": int(port) if port.isdigit() else api_port(self.api_server.flags),
             },
             # With a socket, kubeadm does not look for one, which fails on a host with two container runtimes.
             "nodeRegistration": {"name": self.node, "criSocket": "unix:///var/run/containerd/containerd.sock"},

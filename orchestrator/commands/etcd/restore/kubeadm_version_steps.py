@@ -11,13 +11,13 @@ from collections.abc import Mapping, Sequence
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
-from orchestrator.cluster.facts.kubeadm import load_configuration, with_version
+from orchestrator.cluster.facts.kubeadm import with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration, require_configuration
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
+from orchestrator.maintenance.components.kubeadm_config import configured_version, write_cluster_configuration
 from orchestrator.maintenance.components.static_pod_steps import HostParams
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 
@@ -68,7 +68,7 @@ class KeepKubeadmVersion(Converge):
 
         def differs_from(self, configuration: str) -> bool:
             """Return whether a ClusterConfiguration has a different version or trial. False if it has no version."""
-            version = parse(str((load_configuration(configuration) or {}).get("kubernetesVersion", "")))
+            version = parse(configured_version(configuration))
             trial = configured_trial(configuration)
             emulated = minor(trial.emulated) if trial else ""
             return version is not None and (version, emulated) != (parse(self.version), self.emulated)

@@ -10,7 +10,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
-from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, load_configuration, with_version
+from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy, read_manifests
@@ -36,7 +36,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import ApiError, CommandFailed
-from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
+from orchestrator.maintenance.components.kubeadm_config import configured_version, write_cluster_configuration
 from orchestrator.maintenance.components.static_pods import (
     StaticPodVersions,
     describe_static_pods,
@@ -236,7 +236,7 @@ class RestoreKubeadmSettings(Converge):
             if not step.params.without_api or not err.retryable:
                 raise
             configuration = ""
-        version = str((load_configuration(configuration) or {}).get("kubernetesVersion") or "")
+        version = configured_version(configuration)
         return self.Facts(version=version, trial=_ends_trial(configuration, step))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

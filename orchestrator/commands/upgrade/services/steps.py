@@ -25,6 +25,7 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.api_port import api_port
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.judging import classify_pods
 from orchestrator.maintenance.drain_rules.params import DrainParams
@@ -235,7 +236,7 @@ def _switch(
 def _client_port(service: SystemdService) -> str:
     if service.component == ETCD:
         return next((split_url(url)[1] for url in service.urls("listen-client-urls")), "2379")
-    return service.flags.get("secure-port", "6443") if service.component == API_SERVER else ""
+    return str(api_port(service.flags)) if service.component == API_SERVER else ""
 
 
 def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
