@@ -137,7 +137,7 @@ class Joining:
             return (
                 f"@@component kube-apiserver 1\n Kubernetes {self.versions.get(name, 'v1.36.3')}\n"
                 f"@@manifest /etc/kubernetes/manifests/etcd.yaml\n{etcd}@@arguments\n kubelet\n {self.kubelet_flag}\n"
-            )
+            ) + framed(f"manifest {SERVER_MANIFEST}", text=static_pod("kube-apiserver", *self.server_flags))
         fixed = {
             OTHER_DATA: f"@@other {''.join(words[1:])}\n",
             CLOCK: f"@@clock\n {FakeClock().wall() + self.clocks.get(name, 0.0)}\n",

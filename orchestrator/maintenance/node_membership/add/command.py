@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from orchestrator import suggest
+from orchestrator.addresses import join_host_port
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import parse_clock
 from orchestrator.cluster.facts.limits import CLOCK_ERROR_S
@@ -50,7 +51,7 @@ from orchestrator.maintenance.node_membership.add.inheritance import (
 )
 from orchestrator.maintenance.node_membership.add.joinable import find_source_node
 from orchestrator.maintenance.node_membership.add.manual_edits import ManualEdits, list_edits, read_manual_edits
-from orchestrator.maintenance.node_membership.add.steps import read_kubelet_flags, read_machine
+from orchestrator.maintenance.node_membership.add.steps import read_api_port, read_kubelet_flags, read_machine
 from orchestrator.maintenance.node_membership.distribution import refuse_rancher
 from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
@@ -122,7 +123,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
         address = find_address(reader, names, f"https://{cluster.endpoint}")
         summary += _describe_inheritance(inheritances[0], edits)
         warnings += _skipped_pod_warnings(inheritances)
-        warnings += _follow_up_warnings(nodes, machines, cluster, address)
+        warnings += _follow_up_warnings(nodes, machines, cluster, address, read_api_port(reader, names[0]))
     return PreparedAddition(planner.add_nodes(name, machines, request), summary, warnings)
 
 
@@ -266,7 +267,8 @@ def _check_machines(
     routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
     control_plane = next(node.name for node in nodes if node.control_plane and node.ready)
     clocks = run_all((control_plane, *hosts), lambda host: _read_clock(app, host))
-    needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files))
+    api_port = read_api_port(reader, control_plane)
+    needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files), api_port)
     remedy_by_problem: dict[str, str] = {}
     host_by_name: dict[str, str] = {}
     for host, state in states.items():
@@ -410,6 +412,7 @@ def _follow_up_warnings(
     control_planes: Sequence[planner.NewMachine],
     cluster: ClusterToJoin,
     address: ApiAddress | None,
+    api_port: int,
 ) -> tuple[str, ...]:
     """Return what the operator has to do about new control plane nodes."""
     warnings = []
@@ -419,7 +422,7 @@ def _follow_up_warnings(
             new = ", ".join(machine.name for machine in control_planes)
             warnings.append(f"set up keepalived on {new} afterwards, or it cannot hold the API's {address.address}")
     elif not any(_is_address_of(node, host) for node in nodes):
-        new = ", ".join(f"{machine.address}:6443" for machine in control_planes)
+        new = ", ".join(join_host_port(machine.address, api_port) for machine in control_planes)
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
     total = len(control_planes) + sum(node.control_plane for node in nodes)
     if total % 2 == 0:

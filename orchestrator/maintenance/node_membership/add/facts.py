@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import CGROUP_V1_FAILS, Version
+from orchestrator.maintenance.api_port import DEFAULT_API_PORT
 from orchestrator.shell import script
 from orchestrator.text import size
 
@@ -43,7 +44,6 @@ _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9](
 
 
 #: Source: Kubernetes, "Ports and Protocols".
-_API_SERVER_PORT = 6443
 _KUBELET_PORT = 10250
 _ETCD_PORTS = (2379, 2380)
 
@@ -235,7 +235,7 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: RoleNeeds
     if not zones or re.search(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", zones, re.MULTILINE):
         return
     ranges = [(int(low), int(high or low)) for low, high in re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)]
-    needed = [_API_SERVER_PORT, _KUBELET_PORT] if role.control_plane else [_KUBELET_PORT]
+    needed = [role.api_port, _KUBELET_PORT] if role.control_plane else [_KUBELET_PORT]
     if role.control_plane and "etcd-" not in zones:
         needed += _ETCD_PORTS
     closed = [f"{port}/tcp" for port in needed if not any(low <= port <= high for low, high in ranges)]
@@ -261,6 +261,7 @@ class RoleNeeds:
     control_plane: bool  # a control plane node
     accept: tuple[str, ...] = ()  # kubeadm's preflight checks that may fail
     files: bool = False  # it gets binaries instead of Kubernetes packages
+    api_port: int = DEFAULT_API_PORT  # where the API server of a control plane node will listen
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from orchestrator import suggest
+from orchestrator.addresses import join_host_port
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts.kubeadm import parse_complaints
 from orchestrator.cluster.facts.packages import pattern
@@ -35,6 +36,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import minor
+from orchestrator.maintenance.api_port import api_port
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.membership import members_of_node, unhealthy_members
 from orchestrator.maintenance.etcd.quorum import read_members
@@ -172,8 +174,11 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
     """Refuse a machine that could not become a node. One that the run created is seen here for the first time."""
     params = step.params
     cluster = _read_cluster(reader, step)
+    port = read_api_port(reader, params.control_planes[0])
     # The accepted checks are only known to the next step, which applies them.
-    needs = RoleNeeds(target_version(step), params.control_plane, accept=("SystemVerification",), files=params.files)
+    needs = RoleNeeds(
+        target_version(step), params.control_plane, accept=("SystemVerification",), files=params.files, api_port=port
+    )
     nodes = [node.name for node in reader.nodes()]
     if problem := machine_problem(read_machine(reader, step.node, params.plan), nodes, cluster, needs):
         raise Refused(f"{step.node}: {problem.text}", remedy=problem.remedy)
@@ -279,7 +284,10 @@ class JoinCluster(Converge):
         run_command(writer, control_plane, argv, stdin=f"{secret}\n".encode(), timeout_s=SHORT_S)
         flags = read_kubelet_flags(writer, step.node, control_plane, cluster)
         ca_cert_hashes = _ca_cert_hashes(cluster.ca_pem)
-        settings = join_configuration(step, f"{public_id}.{secret}", cluster.endpoint, ca_cert_hashes, flags)
+        port = read_api_port(writer, control_plane)
+        settings = join_configuration(
+            step, f"{public_id}.{secret}", cluster.endpoint, ca_cert_hashes, flags, bind_port=port
+        )
         files = _control_plane_files(writer, step, settings) if params.control_plane else {}
         # The keys of the cluster come last, so that they do not stay on a host because something else has failed.
         for name, content in {"join.yaml": json.dumps(settings).encode(), **files}.items():
@@ -310,6 +318,12 @@ def _control_plane_files(
     return {**files, "certificates.tar": shared.stdout}
 
 
+def read_api_port(reader: ClusterReader, control_plane: str) -> int:
+    """Return the port of a node's API server, which may differ from that of the cluster's load balancer."""
+    manifest = host_facts(reader, control_plane).manifests.get("kube-apiserver")
+    return api_port(manifest.flags if manifest else ())
+
+
 def read_kubelet_flags(reader: ClusterReader, host: str, control_plane: str, cluster: ClusterToJoin) -> dict[str, str]:
     """Return the flags, without dashes, that a new host's kubelet needs to match the one on `control_plane`."""
     server = urlsplit(f"//{cluster.endpoint}").hostname or ""
@@ -337,9 +351,15 @@ def _check_kubeadm(writer: ClusterWriter, step: Step[JoinCluster.Params], done: 
 
 
 def join_configuration(
-    step: Step[JoinCluster.Params], token: str, endpoint: str, ca_cert_hashes: Sequence[str], flags: Mapping[str, str]
+    step: Step[JoinCluster.Params],
+    token: str,
+    endpoint: str,
+    ca_cert_hashes: Sequence[str],
+    flags: Mapping[str, str],
+    *,
+    bind_port: int,
 ) -> dict[str, Any]:
-    """Return kubeadm's JoinConfiguration, with flags for the kubelet."""
+    """Return kubeadm's JoinConfiguration, with flags for the kubelet, and the port for a new API server."""
     # Source: kubeadm, `v1beta4`, which is there since 1.31 and takes flags as a list, and `v1beta3`.
     params = step.params
     is_v1beta4 = target_version(step).line >= (1, 31)
@@ -361,7 +381,9 @@ def join_configuration(
         },
     }
     if params.control_plane:
-        configuration["controlPlane"] = {"localAPIEndpoint": {"advertiseAddress": params.address}}
+        configuration["controlPlane"] = {
+            "localAPIEndpoint": {"advertiseAddress": params.address, "bindPort": bind_port}
+        }
     return configuration
 
 
@@ -483,8 +505,7 @@ def _read_membership(reader: ClusterReader, step: Step[Any]) -> _Membership:
     facts = read_members(reader, step.params.control_planes)
     if not facts.members:
         return _Membership(member_ids=(), problems=("no member responds",) if facts.stacked else ())
-    address = step.params.address
-    peer = f"https://[{address}]:2380" if ":" in address else f"https://{address}:2380"
+    peer = f"https://{join_host_port(step.params.address, 2380)}"
     member_ids = tuple(member.id for member in members_of_node(facts.members, step.node, [peer]))
     return _Membership(member_ids, unhealthy_members(facts, [f"{member_id:x}" for member_id in member_ids]))
 

@@ -507,3 +507,22 @@ def test_host_with_one_ip_family_gets_a_warning_in_a_dual_stack_cluster(world, f
     world.nodes_there["cp-1"], world.flags = node("cp-1", PLANE, addresses=addresses), flags
 
     assert any("dual-stack" in warning for warning in prepared(world).warnings) is warns
+
+
+def test_new_control_plane_node_uses_the_clusters_api_port(world):
+    world.server_flags = ("--secure-port=8443",)
+
+    addition = prepared(world, role=PLANE)
+    Run(world, addition.plan)()
+
+    [settings] = [json.loads(text) for path, text in world.files.items() if path.endswith("join.yaml")]
+    assert settings["controlPlane"]["localAPIEndpoint"]["bindPort"] == 8443
+    assert any("10.0.0.4:8443" in warning for warning in addition.warnings)
+
+
+def test_firewall_must_allow_the_clusters_api_port(world):
+    world.server_flags = ("--secure-port=8443",)
+    world.hosts["node-4"] = {**BARE, "firewalld": "ports: 6443/tcp 10250/tcp 2379-2380/tcp"}
+
+    with pytest.raises(Refused, match="8443/tcp"):
+        prepared(world, role=PLANE)
