@@ -200,6 +200,10 @@ class Refused(OrchestratorError):
     exit_code = 20
 
 
+class Abandoned(Refused):
+    """The operator has called off the run or its rollout, so it cannot be resumed."""
+
+
 class ManagedElsewhere(Refused):
     """The cluster has to be upgraded with a tool other than kubeadm."""
 

@@ -16,7 +16,15 @@ from orchestrator import __version__, suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
 from orchestrator.cli.output import OutputClosed, OutputFailed, prepare, settle, write_stderr
-from orchestrator.errors import ApiUnreachable, BadUsage, Interrupted, OrchestratorError, Paused, describe_error
+from orchestrator.errors import (
+    Abandoned,
+    ApiUnreachable,
+    BadUsage,
+    Interrupted,
+    OrchestratorError,
+    Paused,
+    describe_error,
+)
 
 if TYPE_CHECKING:
     from orchestrator.operations import App
@@ -174,7 +182,8 @@ def explain(err: OrchestratorError) -> str:
     lines += [f"  {place(note)}" for note in getattr(err, "__notes__", ())]
     lines += [f"hint: {line}" for line in _remedy(err)]
     is_step, _ = runs.playbook_step()  # the playbook resumes and undoes its commands
-    next_steps = _next_lines(err.run, lines) if err.run and not is_step else []
+    can_resume = not is_step and not isinstance(err, Abandoned)
+    next_steps = _next_lines(err.run, lines) if err.run and can_resume else []
     if retry := command_line.retry_command(err):
         lines.append(f"hint: {retry}")
     return "\n".join([*lines, *next_steps, ""])

@@ -11,7 +11,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.events import Event
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan
-from orchestrator.errors import ApiError, ApiForbidden, BadUsage, FactUnreadable, Paused, Refused
+from orchestrator.errors import Abandoned, ApiError, ApiForbidden, BadUsage, FactUnreadable, Paused
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.holds.local import local_hold
@@ -44,7 +44,7 @@ class HoldGate:
             raise Paused(f"{what} was {hold}", remedy=f"to lift the hold: {hold.continuing}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")
         remedy = f"to close the run and uncordon its nodes: {undo}" if self._run else "start a new run"
-        raise Refused(f"{hold.subject} was {hold}", remedy=remedy)
+        raise Abandoned(f"{hold.subject} was {hold}", remedy=remedy)
 
     def check_lane(self, run_journal: Journal, lane: Lane) -> None:
         """Check before a step of a node that is in service.
