@@ -39,8 +39,9 @@ LEASE_RENEW = Policy("lease-renew", 0.2, 2, 1, 7)
 LEASE_PROVE = Policy("lease-prove", 0.2, 2, 2, 90)
 # At the end of a run. A lease that is not deleted expires.
 LEASE_GIVE_BACK = Policy("lease-give-back", 0.2, 2, 1, 2)
-# Wait for the effect of a step, until the step's deadline.
-SETTLE = Policy("settle", 0.2, 2, 5, math.inf)
+# Wait for the effect of a step, until the step's deadline. The pauses grow slowly, so that noticing the effect adds
+# at most a tenth to the wait.
+SETTLE = Policy("settle", 0.2, 1.1, 5, math.inf)
 # A host that is up responds within seconds. Steps that reboot a host wait for it themselves.
 # `transport.backoff` limits how many of these attempts open a connection.
 HOST_CONNECT = Policy("host-connect", 0.5, 2, 2, 30)

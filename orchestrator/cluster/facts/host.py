@@ -208,20 +208,20 @@ def parse_endpoint(answer: str) -> str:
     return f"{' '.join(broken[0].words)}: {broken[0].text.strip() or 'no response'}" if broken else ""
 
 
-def parse_static_pods(answer: str) -> tuple[str, ...]:
-    """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod."""
-    # A pod is outdated if the kubelet (`wanted`) or the API (`mirror`) lists pod hashes, but not this pod's.
-    # Without hashes, only the separate check of versions applies.
+def parse_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
+    """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod.
+
+    A pod is outdated if the kubelet or the API lists pod hashes, but not this pod's. With `mirrors_may_lag`, the API's
+    mirror pods count only if the kubelet did not respond.
+    """
     parts = sections(answer)
-
-    def is_missing_from(source: str, pod_hash: str) -> bool:
-        hashes = " ".join(section.text for section in parts.get(source, ())).split()
-        return bool(hashes) and pod_hash not in hashes
-
+    at_kubelet = parts.text("wanted").split()
+    in_api = [] if mirrors_may_lag and at_kubelet else parts.text("mirror").split()
+    listings = [hashes for hashes in (at_kubelet, in_api) if hashes]
     outdated = []
     for section in parts.get("pod", ()):
         pod_hash = section.text.strip()
-        if pod_hash and (is_missing_from("wanted", pod_hash) or is_missing_from("mirror", pod_hash)):
+        if pod_hash and any(pod_hash not in hashes for hashes in listings):
             outdated.append(section.words[0])
     return tuple(outdated)
 

@@ -40,9 +40,9 @@ def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
     )
 
 
-def outdated_static_pods(reader: ClusterReader, node: str) -> tuple[str, ...]:
+def outdated_static_pods(reader: ClusterReader, node: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
     """Return the components whose pod, or mirror pod in the API, does not match the manifest."""
-    return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node))
+    return parse_static_pods(reader.ask(node, queries.STATIC_PODS, node), mirrors_may_lag=mirrors_may_lag)
 
 
 def find_other_data(reader: ClusterReader, host: HostFacts, new_dir: str) -> OtherData | None:

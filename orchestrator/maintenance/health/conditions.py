@@ -52,6 +52,7 @@ class Scope:
     step: str = ""  # the ID of the step that waits
     custom: tuple[HealthCheck, ...] = ()  # the user's checks, and the built-in ones for storage
     disrupted: bool = False  # the node was just out of service
+    mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +160,7 @@ def _components_run(reader: ClusterReader, scope: Scope) -> list[str]:
             )
     if "etcd" in host.manifests and "etcd" not in host.components:
         problems.append(f"etcd on {scope.node} is not running")
-    outdated = () if problems else outdated_static_pods(reader, scope.node)
+    outdated = () if problems else outdated_static_pods(reader, scope.node, mirrors_may_lag=scope.mirrors_may_lag)
     return problems + [
         f"{name} on {scope.node}: the pod or mirror pod does not match its manifest yet" for name in outdated
     ]

@@ -157,6 +157,7 @@ class HealthGate(Wait):
         serving: tuple[str, ...] = ()  # the nodes that the `pods` check covers; () for the step's node
         custom: tuple[HealthCheck, ...] = ()  # what the `custom` check consists of
         disrupted: bool = False  # the node was just out of service
+        mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         wrong: list[str] = []  # what is wrong, whatever the baseline was
@@ -192,6 +193,7 @@ class HealthGate(Wait):
             step.id,
             params.custom,
             params.disrupted,
+            params.mirrors_may_lag,
         )
         chosen = {name: self._conditions[name] for name in wanted}
         checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}

@@ -242,6 +242,13 @@ def test_static_pods_are_compared_with_the_kubelet_and_the_api(answer, stale):
     assert host.parse_static_pods(answer) == stale
 
 
+def test_mirror_pods_may_lag_only_if_the_kubelet_confirms_its_pods():
+    lagging = "@@mirror\n old\n@@pod etcd\n new\n"
+
+    assert host.parse_static_pods(f"@@wanted\n new\n{lagging}", mirrors_may_lag=True) == ()
+    assert host.parse_static_pods(f"@@wanted\n{lagging}", mirrors_may_lag=True) == ("etcd",)
+
+
 def test_members_are_known_though_none_answers():
     members = captured("etcd").split("@@status")[0]
 

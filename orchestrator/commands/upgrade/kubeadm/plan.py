@@ -27,6 +27,7 @@ from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.edits import patches
 from orchestrator.maintenance.edits.steps import KeptEdit, VerifyEdits, WritePatches
+from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.host_updates import plan as os_updates
 from orchestrator.maintenance.host_updates.plan import HostTask
 from orchestrator.maintenance.node_membership.add.plan import AddRequest
@@ -302,8 +303,7 @@ class KubeadmMethod(UpgradeMethod):
                 *os_updates.install(steps, host),
                 self.build.step(name, kubelet, PACKAGE_S),
                 *os_updates.reboot(steps, host),
-                # The first start of a new kubelet restarts the static pods again.
-                steps.gate(name, "upgraded", *steps.node_checks(name), version=version, lasting=node.control_plane),
+                self._check_new_kubelet(node, version),
                 *steps.take_back(name),
             ]
 
@@ -313,6 +313,14 @@ class KubeadmMethod(UpgradeMethod):
             *steps.end_node(name, steps.gate(name, "settled", *steps.pod_checks(name), version=version)),
             tidy,
         ]
+
+    def _check_new_kubelet(self, node: UpgradeNode, version: str) -> Step[HealthGate.Params]:
+        checks = self.steps.node_checks(node.name)
+        if not node.control_plane:
+            return self.steps.gate(node.name, "upgraded", *checks, version=version)
+        # The first start of a new kubelet restarts the static pods again, with the same manifests. Their mirror pods
+        # get the new hashes up to 90 s later. Only the next `kubeadm upgrade` reads those, and its step waits for them.
+        return self.steps.gate(node.name, "upgraded", *checks, version=version, lasting=True, mirrors_may_lag=True)
 
     # ---- the order of the nodes ---------------------------------------------------------------------------------
 

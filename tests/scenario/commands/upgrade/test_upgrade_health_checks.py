@@ -585,3 +585,12 @@ def test_with_a_pod_to_drain_a_leader_is_waited_for(world):
 
     assert isinstance(decision, Needed)
     assert "kube-scheduler" in str(decision)
+
+
+@pytest.mark.parametrize(("lagging", "decision"), [("mirrors", Done), ("static pods", Needed)])
+def test_a_new_kubelet_must_restart_its_static_pods_but_their_mirror_pods_may_lag(world, lagging, decision):
+    done(world, "cp-1")
+    stage = gate(world, "cp-1", "components")
+    world.machine("cp-1").faults[lagging] = ("etcd",)
+
+    assert isinstance(stage.decide(), decision)
