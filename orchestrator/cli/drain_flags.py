@@ -21,6 +21,7 @@ from orchestrator.maintenance.drain_rules.params import AT_RISK, NO_WAIT, DrainP
 
 #: The heading of these options in the help.
 DRAIN = "Drain"
+DEFAULT_PARALLEL = 16
 Reason = Annotated[
     str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")
 ]
@@ -137,7 +138,7 @@ Despite = Annotated[
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DrainFlags:
-    """The drain options of a command that does more than drain.
+    """The options of every command that drains nodes.
 
     Only `ApplicationsAtRisk` is read from `accept`. The command must reject unknown names itself, with
     `accepted_names(drains.accept, ITS_OWN_NAMES, limited=[AT_RISK])`.
@@ -159,7 +160,7 @@ class DrainFlags:
 
 
 def drain_params(drains: DrainFlags) -> DrainParams:
-    """Return the parameters of the drains. DaemonSet pods are always ignored."""
+    """Return the parameters of the drains. Options that only `drain` has get the values that maintenance needs."""
     return DrainParams(
         force=drains.force,
         ignore_daemonsets=True,
@@ -169,30 +170,30 @@ def drain_params(drains: DrainFlags) -> DrainParams:
         disable_eviction=False,
         skip_wait_for_delete_timeout_s=0,
         replacement_timeout_s=duration(drains.replacement_timeout, "--replacement-timeout"),
-        parallel=16,
-        node_conditions=node_conditions(),
+        parallel=DEFAULT_PARALLEL,
+        node_conditions=_sets_node_conditions(),
         move_first=drains.move_first.value,
-        move_first_of=exceptions(drains.move_first_of),
-        wait_for_jobs_s=jobs_wait_s(drains.wait_for_jobs),
-        evict_last=last_groups(drains.evict_last),
+        move_first_of=_move_first_overrides(drains.move_first_of),
+        wait_for_jobs_s=_jobs_wait_s(drains.wait_for_jobs),
+        evict_last=_evict_last_selectors(drains.evict_last),
         eviction_requests=drains.eviction_requests is RequestMode.AUTO,
-        despite=accepted_risks(drains.accept, drains.despite),
+        despite=_accepted_risks(drains.accept, drains.despite),
         interrupt=parse_workloads(split(drains.interrupt)),
     )
 
 
-def exceptions(texts: list[str] | None) -> tuple[str, ...]:
+def _move_first_overrides(texts: list[str] | None) -> tuple[str, ...]:
     """Return the values of `--move-first-of`. Raise BadUsage for an invalid one."""
     parse_exceptions(texts or ())
     return tuple(texts or ())
 
 
-def jobs_wait_s(text: str) -> float:
+def _jobs_wait_s(text: str) -> float:
     """Return the seconds of `--wait-for-jobs`."""
     return duration(text, "--wait-for-jobs") or NO_WAIT
 
 
-def last_groups(texts: list[str] | None) -> tuple[str, ...]:
+def _evict_last_selectors(texts: list[str] | None) -> tuple[str, ...]:
     """Return the values of `--evict-last`. They are not split at commas, which are part of a selector."""
     for text in texts or ():
         if not parse_selector("--evict-last", text).expressions:
@@ -200,14 +201,17 @@ def last_groups(texts: list[str] | None) -> tuple[str, ...]:
     return tuple(texts or ())
 
 
-def accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple[str, ...]:
+def _accepted_risks(accept: list[str] | None, despite: list[str] | None) -> tuple[str, ...]:
     """Return the workloads and verdicts of `--accept ApplicationsAtRisk` and `--despite`, as runs store them."""
-    given = [("--despite ", subject) for subject in split(despite)]
-    given += [(f"{FLAG} {AT_RISK}=", subject) for subject in accepted_subjects(accept, AT_RISK)]
-    return tuple(dict.fromkeys(risk for flag, subject in given for risk in parse_risk(flag, subject)))
+    risks: list[str] = []
+    for subject in split(despite):
+        risks += parse_risk("--despite ", subject)
+    for subject in accepted_subjects(accept, AT_RISK):
+        risks += parse_risk(f"{FLAG} {AT_RISK}=", subject)
+    return tuple(dict.fromkeys(risks))
 
 
-def node_conditions() -> bool:
+def _sets_node_conditions() -> bool:
     """Return whether drains set the node conditions `DrainInProgress` and `Drained`."""
     # Source: k8s.io/kubectl 0.38, `pkg/cmd/util/helpers.go`, `DrainNodeConditions` and `IsEnabled`.
     return os.environ.get("KUBECTL_DRAIN_NODE_CONDITIONS", "").lower() == "true"

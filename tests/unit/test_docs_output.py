@@ -201,7 +201,7 @@ def test_documented_event_levels_and_fields_match_the_code(row):
 
 
 def test_documented_wait_fields_match_the_code():
-    tree = ast.parse((CHECKOUT / "orchestrator" / "maintenance" / "drain" / "eviction_loop.py").read_text())
+    tree = ast.parse((CHECKOUT / "orchestrator" / "maintenance" / "drain" / "reporter.py").read_text())
     keys = [{k.value for k in n.keys if isinstance(k, ast.Constant)} for n in ast.walk(tree) if isinstance(n, ast.Dict)]
 
     required = {quoted(row[0])[0] for row in rows(SECTIONS["Waiting"]) if not row[2].startswith("Optional")}

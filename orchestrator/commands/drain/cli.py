@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from typing import Annotated
 
+import msgspec
 import typer
 
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import application, split
+from orchestrator.cli.context import application
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
+    DEFAULT_PARALLEL,
     Despite,
+    DrainFlags,
     EmptyDir,
     EvictionRequests,
     EvictLast,
@@ -24,12 +27,8 @@ from orchestrator.cli.drain_flags import (
     Reason,
     ReplacementTimeout,
     WaitForJobs,
-    accepted_risks,
     drain_option,
-    exceptions,
-    jobs_wait_s,
-    last_groups,
-    node_conditions,
+    drain_params,
 )
 from orchestrator.cli.hook_flags import HOOKS, HookFlags, HookTimeout, read_hooks
 from orchestrator.cli.metrics_file import MetricsFile
@@ -42,8 +41,7 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
-from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams, MoveFirst
+from orchestrator.maintenance.drain_rules.params import AT_RISK, MoveFirst
 from orchestrator.maintenance.drain_rules.waves import parse_size, waves
 from orchestrator.operations import App
 
@@ -91,7 +89,7 @@ Parallel = Annotated[
         help="Number of concurrent evictions. More than 16 gains little, and slows down other clients.",
     ),
 ]  # fmt: skip
-# Not those of the settings file, which are written for nodes that return to service.
+# `drain` ignores the hooks in the settings file, because those are written for nodes that return to service.
 Before = Annotated[
     str, typer.Option("--before-node", metavar="COMMAND", rich_help_panel=HOOKS, help="Run this before each drain.")
 ]
@@ -133,7 +131,7 @@ def drain(
     despite: Despite = None,
     max_unavailable: MaxUnavailable = "1",
     chunk_size: ChunkSize = 500,
-    parallel: Parallel = 16,
+    parallel: Parallel = DEFAULT_PARALLEL,
     reason: Reason = "",
     before_node: Before = "",
     after_node: After = "",
@@ -158,32 +156,35 @@ def drain(
     if pod_selector and move_first is MoveFirst.ALWAYS:
         raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")
     timeout_s = duration(timeout, "--timeout")
-    replacement_timeout_s = duration(replacement_timeout, "--replacement-timeout")
+    shared_flags = DrainFlags(
+        force=force,
+        delete_emptydir_data=delete_emptydir_data,
+        grace_period=grace_period,
+        replacement_timeout=replacement_timeout,
+        move_first=move_first,
+        move_first_of=move_first_of,
+        wait_for_jobs=wait_for_jobs,
+        evict_last=evict_last,
+        interrupt=interrupt,
+        eviction_requests=eviction_requests,
+        accept=accept,
+        despite=despite,
+    )
+    flags = msgspec.structs.replace(
+        drain_params(shared_flags),
+        ignore_daemonsets=ignore_daemonsets,
+        pod_selector=pod_selector,
+        disable_eviction=disable_eviction,
+        skip_wait_for_delete_timeout_s=skip_wait_for_delete_timeout,
+        parallel=parallel,
+    )
     size = parse_size(max_unavailable)
     hooks = read_hooks(HookFlags(before_node=before_node, after_node=after_node, hook_timeout=hook_timeout))
     metadata = run_metrics.begin(metrics_file, common, command="drain")
     app: App = application(common, quiet=quiet, chunk_size=chunk_size, retry_timeout_s=min(60.0, timeout_s or 60.0))
-    flags = DrainParams(
-        force=force,
-        ignore_daemonsets=ignore_daemonsets,
-        delete_emptydir_data=delete_emptydir_data,
-        grace_period_s=grace_period if grace_period >= 0 else None,
-        pod_selector=pod_selector,
-        disable_eviction=disable_eviction,
-        skip_wait_for_delete_timeout_s=skip_wait_for_delete_timeout,
-        replacement_timeout_s=replacement_timeout_s,
-        parallel=parallel,
-        node_conditions=node_conditions(),
-        move_first=move_first.value,
-        move_first_of=exceptions(move_first_of),
-        wait_for_jobs_s=jobs_wait_s(wait_for_jobs),
-        evict_last=last_groups(evict_last),
-        eviction_requests=eviction_requests is RequestMode.AUTO,
-        despite=accepted_risks(accept, despite),
-        interrupt=parse_workloads(split(interrupt)),
-    )
     names = selection.resolve(app)
-    groups = waves(names, size, app.reader.pods() if size.of(len(names)) > 1 else ())
+    is_concurrent = size.of(len(names)) > 1
+    groups = waves(names, size, app.reader.pods() if is_concurrent else ())
     cordon_first = len(groups) < 2 or not has_descheduler(app.reader, discard if quiet else say)
     plan = planners.drain(
         names, owner=app.owner, reason=reason, flags=flags, timeout_s=timeout_s or None, waves=groups, hooks=hooks,

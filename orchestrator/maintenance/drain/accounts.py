@@ -29,44 +29,45 @@ class BudgetAccount:
 
     budget: Budget
     granted_at: float = -math.inf  # the time of the last eviction
-    unseen: set[str] = field(default_factory=set)
-    shut: bool = False  # the API server has refused an eviction since the last update
-    probe_at: float | None = None
+    in_flight: set[str] = field(default_factory=set)  # the names of evicted pods that its numbers do not show yet
+    has_refused: bool = False  # the API server has refused an eviction since the last update
+    probe_at: float | None = None  # when to try an eviction although it allows none
 
     @property
     def why(self) -> str:
         """Why no eviction is allowed."""
-        taken = not self.shut and self.budget.allowed > 0
-        return explained(self.budget) + ("; evictions in progress use that up" if taken else "")
+        if self.budget.allowed > 0 and not self.has_refused:
+            return f"{explained(self.budget)}; evictions in progress use that up"
+        return explained(self.budget)
 
-    def room(self) -> bool:
+    def has_room(self) -> bool:
         """Return whether another pod may be evicted."""
-        return not self.shut and self.budget.allowed - len(self.unseen) > 0
+        return not self.has_refused and self.budget.allowed - len(self.in_flight) > 0
 
     def update(self, budget: Budget) -> None:
         """Record the new numbers."""
         self.budget = budget
-        self.unseen -= budget.disrupted
-        self.shut = False
-        self._settle()
+        self.in_flight -= budget.disrupted
+        self.has_refused = False
+        self._cancel_probe_if_open()
 
     def uncount(self, pod: str) -> None:
         """Stop counting a pod, by name: its eviction was refused, or the pod is gone."""
-        self.unseen.discard(pod)
-        self._settle()
+        self.in_flight.discard(pod)
+        self._cancel_probe_if_open()
 
-    def tried_at(self, now: float) -> float:
+    def next_attempt_at(self, now: float) -> float:
         """Return when to try an eviction although the PDB allows none."""
         if self.probe_at is None:
             self.probe_at = now + PROBE_S
         return self.probe_at
 
-    def tried(self, now: float) -> None:
+    def record_attempt(self, now: float) -> None:
         """Note that an eviction is tried now although the PDB allows none."""
         self.probe_at = now + PROBE_S
 
-    def _settle(self) -> None:
-        if self.room():
+    def _cancel_probe_if_open(self) -> None:
+        if self.has_room():
             self.probe_at = None
 
 
@@ -83,14 +84,14 @@ class ApplicationAccount:
     pods: frozenset[str]  # UIDs of the pods to evict
     wait_limit_s: float
     latest_at: float
-    taken: Collection[str]  # UIDs of the pods that are evicted from any node
+    evicted: Collection[str]  # UIDs of the pods that are evicted from any node
     ends_at: float  # when the protection ends
-    here: set[str] = field(default_factory=set)  # UIDs of ready pods on the node that are not being evicted
+    ready_on_node: set[str] = field(default_factory=set)  # UIDs of ready pods on the node that are not being evicted
     #: The other pods of the workload, by UID; None before the namespace was read.
     others: dict[str, Pod] | None = None
     ready: set[str] = field(default_factory=set)  # UIDs of the other pods that are ready
-    needed: int = 0
-    over: bool = False  # the protection has ended
+    needed: int = 0  # how many pods have to stay ready
+    has_expired: bool = False  # the protection has ended
 
     @property
     def key(self) -> str:
@@ -110,42 +111,47 @@ class ApplicationAccount:
         return waiting_for_new_pod([self.identity.name], "the last one")
 
     @property
-    def short(self) -> bool:
+    def needs_replacements(self) -> bool:
         """Whether some pods have to wait for replacements."""
-        return self.others is not None and len(self.ready.difference(self.taken)) < self.needed
+        return self.others is not None and len(self.ready.difference(self.evicted)) < self.needed
 
     @property
     def unready(self) -> tuple[Pod, ...]:
         """The other pods that are not ready."""
-        return tuple(p for uid, p in (self.others or {}).items() if uid not in self.ready)
+        return tuple(pod for uid, pod in (self.others or {}).items() if uid not in self.ready)
 
     @property
     def probe_at(self) -> float | None:
         """When the protection ends; None while another pod may leave."""
-        return None if self.room() else self.ends_at
+        return None if self.has_room() else self.ends_at
 
     def covers(self, pod: Pod) -> bool:
         """Return whether `pod` is one of the pods to evict."""
         return pod.uid in self.pods
 
-    def room(self) -> bool:
+    def has_room(self) -> bool:
         """Return whether another pod may be evicted."""
-        if self.over or self.others is None:
-            return self.over
-        return len(self.here) + len(self.ready.difference(self.taken)) > self.needed
+        if self.has_expired:
+            return True
+        if self.others is None:
+            return False
+        return len(self.ready_on_node) + len(self.ready.difference(self.evicted)) > self.needed
 
     def set_pods(self, pods: Iterable[Pod], now: float) -> None:
         """Record all `pods` of the namespace."""
-        self.others, self.ready, own = {}, set(), 0
+        self.others = {}
+        self.ready = set()
+        on_node = 0
         for pod in pods:
-            own += pod.uid in self.pods and pod.deleting_since is None and not pod.finished
-            self.note(pod, now, gone=False)
+            if pod.uid in self.pods and pod.deleting_since is None and not pod.finished:
+                on_node += 1
+            self.pod_changed(pod, now, gone=False)
         # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
         others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
-        self.needed = 1 if self.ready else (own + others) // 2
+        self.needed = 1 if self.ready else (on_node + others) // 2
         self.ends_at = min(self.latest_at, now + self.wait_limit_s)
 
-    def note(self, pod: Pod, now: float, *, gone: bool) -> None:
+    def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
         """Record the state of another pod of the workload. Pods of other workloads are ignored."""
         if self.others is None or pod.uid in self.pods or replicated(pod) != self.identity:
             return
@@ -160,13 +166,13 @@ class ApplicationAccount:
             self.ready.add(pod.uid)
             self.ends_at = min(self.latest_at, now + self.wait_limit_s)
 
-    def tried_at(self, now: float) -> float:
+    def next_attempt_at(self, now: float) -> float:
         """Return when the protection ends."""
         return self.ends_at
 
-    def tried(self, now: float) -> None:
+    def record_attempt(self, now: float) -> None:
         """End the protection."""
-        self.over = True
+        self.has_expired = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +182,7 @@ class Replacing:
     pods: Collection[str] = ()  # UIDs of the pods that fit on another node; only these can have replacements
     wait_limit_s: float = 0.0  # how long a workload waits for its next ready replacement
     ends_at: float = math.inf  # when all workloads stop waiting, on the queue's clock; infinity for never
-    taken: Collection[str] = ()  # UIDs of the pods that are evicted from any node; the caller updates them
+    evicted: Collection[str] = ()  # UIDs of the pods that are evicted from any node; the caller updates them
 
 
 def application_accounts(
@@ -187,12 +193,17 @@ def application_accounts(
     for pod in pods:
         if pod.uid in replacing.pods and (identity := replicated(pod)):
             applications[identity].append(pod)
-    accounts = (
-        ApplicationAccount(
-            identity, frozenset(p.uid for p in own), replacing.wait_limit_s, replacing.ends_at, replacing.taken,
+    accounts = {}
+    for identity, on_node in applications.items():
+        if any(each.budget.covers(pod) for each in budgets for pod in on_node):
+            continue
+        account = ApplicationAccount(
+            identity,
+            pods=frozenset(pod.uid for pod in on_node),
+            wait_limit_s=replacing.wait_limit_s,
+            latest_at=replacing.ends_at,
+            evicted=replacing.evicted,
             ends_at=min(replacing.ends_at, now + replacing.wait_limit_s),
         )
-        for identity, own in applications.items()
-        if not any(account.budget.covers(p) for account in budgets for p in own)
-    )  # fmt: skip
-    return {account.key: account for account in accounts}
+        accounts[account.key] = account
+    return accounts

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from orchestrator.cluster.protocols import ClusterReader
 
 
-def has_descheduler(reader: ClusterReader, say: Callable[[str], None]) -> bool:
+def has_descheduler(reader: ClusterReader, log: Callable[[str], None]) -> bool:
     """Return whether nodes must not be cordoned before their turn, and tell the user why."""
     # Source: descheduler, `RemovePodsViolatingNodeTaints`, which its chart enables: it does not skip cordoned nodes.
     found = reader.deschedulers()
     if found:
-        say(f"Found the descheduler {found[0]}: each node is only cordoned when its drain starts.")
+        log(f"Found the descheduler {found[0]}: each node is only cordoned when its drain starts.")
     return bool(found)

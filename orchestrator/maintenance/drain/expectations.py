@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from orchestrator.engine.plan import StepFacts
 from orchestrator.maintenance.drain_rules.budgets import closed
 from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
-from orchestrator.maintenance.drain_rules.placement import ignores_cordon, moves, why_no_node
-from orchestrator.maintenance.forecast.facts import Verdict
+from orchestrator.maintenance.drain_rules.placement import ignores_cordon, is_recreated, why_no_node
+from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
 from orchestrator.output.text import count
 
 if TYPE_CHECKING:
-    from orchestrator.kube.model import Budget, Pod
+    from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader
     from orchestrator.maintenance.forecast.survey import DrainSurvey
 
@@ -24,56 +26,95 @@ class Expectations(StepFacts, frozen=True, kw_only=True):
 
     moves: int = 0  # the number of pods whose replacement starts first
     relabels: bool = False  # the drain may change labels of pods, which an undo has to restore
-    down: dict[str, str] = {}  # workload -> why it has downtime
-    stay: dict[str, list[str]] = {}  # pod -> why it cannot be replaced first, although that is required
+    #: Workload -> why its replacement cannot start first, so that it has downtime.
+    downtime: dict[str, str] = msgspec.field(default_factory=dict, name="down")
+    #: Pod -> why it cannot be replaced first, although `--move-first always` requires that.
+    unmovable: dict[str, list[str]] = msgspec.field(default_factory=dict, name="stay")
     without_room: list[str] = []  # the workloads with a Ready pod that no other node can run
     notes: list[str] = []
-    without: dict[str, str] = {}  # what the drain has to do without -> why
+    #: What the drain has to do without, such as `another node for 2 pods` -> why.
+    unavailable: dict[str, str] = msgspec.field(default_factory=dict, name="without")
 
 
 def expectations(reader: KubeReader, survey: DrainSurvey, node: str, pods: Sequence[Pod]) -> Expectations:
-    """Return those facts of the drain step that depend on the rest of the cluster. Empty ones are left out."""
-    known = survey.handlings_on(node)
-    handlings = {pod.key: known.get(pod.key, EVICTION) for pod in pods}
-    if "deployments" in survey.facts.unread and any(each.required for each in handlings.values()):
-        reader.deployments("")  # raises the error: `--move-first always` cannot do without them
-    impacts = {
-        impact.name: (each.name, impact)
-        for each in survey.forecast.applications
-        for impact in each.impacts
-        if impact.node == node and impact.name in handlings
-    }
-    obstacles = {key: each.obstacle.why for key, each in handlings.items() if each.obstacle}
-    unschedulable = [pod for pod in pods if moves(pod) and not ignores_cordon(pod) and not handlings[pod.key].has_room]
-    others = [each for each in survey.facts.nodes if each.name != node]
-    blocked = [pod for pod in pods if pod.ready and pod.key in impacts and impacts[pod.key][1].verdict is Verdict.NEVER]
-    without = {f"another node for {count(len(unschedulable), 'pod')}": why_no_node(others)} if unschedulable else {}
-    serving = [pod for pod in unschedulable if pod.ready and not pod.completes and not serves_volumes(pod)]
+    """Summarize the forecast for evicting `pods` from `node`."""
+    surveyed = survey.handlings_on(node)
+    handlings = {pod.key: surveyed.get(pod.key, EVICTION) for pod in pods}
+    requires_moves = any(handling.required for handling in handlings.values())
+    if requires_moves and "deployments" in survey.facts.unread:
+        reader.deployments("")  # repeat the failed read to raise its error: `--move-first always` needs Deployments
+
+    unschedulable = [pod for pod in pods if _needs_another_node(pod) and not handlings[pod.key].has_room]
+    unavailable = {}
+    if unschedulable:
+        other_nodes = [each for each in survey.facts.nodes if each.name != node]
+        unavailable[f"another node for {count(len(unschedulable), 'pod')}"] = why_no_node(other_nodes)
+
+    evicted_directly = [pod for pod in pods if pod.ready and not handlings[pod.key].moves_first]
     return Expectations(
-        moves=sum(each.moves_first for each in handlings.values()),
-        relabels=any(map(_may_relabel, handlings.values())),
-        down={
-            name: obstacles[key]
-            for key, (name, impact) in impacts.items()
-            if key in obstacles and impact.verdict is Verdict.DOWN and not impact.pending
-        },
-        stay={key: [why] for key, why in obstacles.items() if handlings[key].required},
-        notes=_always_blocking([pod for pod in blocked if not handlings[pod.key].moves_first], survey.facts.budgets),
-        without=without,
-        without_room=sorted(set(map(workload_name, serving))),
+        moves=sum(handling.moves_first for handling in handlings.values()),
+        relabels=any(_may_relabel(handling) for handling in handlings.values()),
+        downtime=_downtime(survey, node, handlings),
+        unmovable=_unmovable(handlings),
+        without_room=_serving_workloads(unschedulable),
+        notes=_blocking_budgets(survey, node, evicted_directly),
+        unavailable=unavailable,
     )
 
 
+def _needs_another_node(pod: Pod) -> bool:
+    return is_recreated(pod) and not ignores_cordon(pod)
+
+
 def _may_relabel(handling: Handling) -> bool:
-    """Return whether a label of the pod changes, or could by the time of its turn."""
+    """Return whether the drain changes a label of the pod, or may decide to when it reaches this node."""
     deployment = handling.deployment
-    return handling.relabels or (deployment is not None and deployment.max_surge > 0 and handling.obstacle is None)
+    can_move = deployment is not None and deployment.max_surge > 0 and handling.obstacle is None
+    return handling.relabels or can_move
 
 
-def _always_blocking(pods: Sequence[Pod], budgets: Iterable[Budget]) -> list[str]:
-    """List the PDBs of these pods that can never allow an eviction as they are."""
-    return [
-        f"PDB {budget.key} ({budget.rule}): {shut.why}"
-        for budget in (budgets if pods else ())
-        if (shut := closed(budget)) and shut.never and any(budget.covers(pod) for pod in pods)
-    ]
+def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
+    """Return the workload's name and the latest forecast for each pod on the node."""
+    by_pod = {}
+    for workload in survey.forecast.applications:
+        for impact in workload.impacts:
+            if impact.node == node:
+                by_pod[impact.name] = (workload.name, impact)
+    return list(by_pod.values())
+
+
+def _downtime(survey: DrainSurvey, node: str, handlings: Mapping[str, Handling]) -> dict[str, str]:
+    reasons = {}
+    for workload, impact in _impacts_on(survey, node):
+        obstacle = handlings.get(impact.name, EVICTION).obstacle
+        if obstacle and impact.verdict is Verdict.DOWN and not impact.pending:
+            reasons[workload] = obstacle.why
+    return reasons
+
+
+def _unmovable(handlings: Mapping[str, Handling]) -> dict[str, list[str]]:
+    reasons = {}
+    for key, handling in handlings.items():
+        if handling.required and handling.obstacle:
+            reasons[key] = [handling.obstacle.why]
+    return reasons
+
+
+def _serving_workloads(pods: Iterable[Pod]) -> list[str]:
+    """List the workloads of the Ready pods, except Jobs and storage pods."""
+    serving = [pod for pod in pods if pod.ready and not pod.completes and not serves_volumes(pod)]
+    return sorted({workload_name(pod) for pod in serving})
+
+
+def _blocking_budgets(survey: DrainSurvey, node: str, pods: Iterable[Pod]) -> list[str]:
+    """Describe the PDBs that will never allow the eviction of one of these pods."""
+    verdicts = {impact.name: impact.verdict for _, impact in _impacts_on(survey, node)}
+    blocked = [pod for pod in pods if verdicts.get(pod.key) is Verdict.NEVER]
+    if not blocked:
+        return []
+    notes = []
+    for budget in survey.facts.budgets:
+        blocker = closed(budget)
+        if blocker and blocker.never and any(budget.covers(pod) for pod in blocked):
+            notes.append(f"PDB {budget.key} ({budget.rule}): {blocker.why}")
+    return notes

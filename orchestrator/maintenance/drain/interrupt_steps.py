@@ -33,21 +33,25 @@ class AwaitInterrupted(Wait):
         return f"wait until Ready again, if interrupted: {names(step.params.workloads)}"
 
     def probe(self, reader: KubeReader, step: Step[Params]) -> Facts:
-        found = {name: pods_of_workload(reader, name) for name in step.params.workloads}
-        return self.Facts(
-            ready={name: sum(pod.ready for pod in pods) for name, pods in found.items()},
-            why={name: pod.waiting_why for name, pods in found.items() for pod in pods if not pod.ready},
-        )
+        ready = {}
+        why = {}
+        for name in step.params.workloads:
+            pods = pods_of_workload(reader, name)
+            ready[name] = sum(pod.ready for pod in pods)
+            for pod in pods:
+                if not pod.ready:
+                    why[name] = pod.waiting_why
+        return self.Facts(ready=ready, why=why)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         before = recorded(history, step.params.drain, Drain.Facts) or Drain.Facts()
         stranded = before.stranded if step.params.cordoned else []
-        for name, had in before.interrupted.items():
-            if facts.ready.get(name, 0) < had and name not in stranded:
+        for name, expected in before.interrupted.items():
+            ready = facts.ready.get(name, 0)
+            if ready < expected and name not in stranded:
+                status = f"{name} has {ready} of {expected} pods Ready"
                 why = facts.why.get(name)
-                return Needed(
-                    f"{name} has {facts.ready.get(name, 0)} of {had} pods Ready" + (f" ({why})" if why else "")
-                )
+                return Needed(f"{status} ({why})" if why else status)
         if stranded:
             return Done(f"down until {step.node} is uncordoned: {names(stranded)}")
         return Done(f"back: {names(list(before.interrupted))}" if before.interrupted else "none was interrupted")

@@ -43,8 +43,13 @@ def describe_jobs(pods: Iterable[Pod], now: float) -> list[str]:
 
 
 def _details(pods: Sequence[Pod], now: float) -> str:
-    several = count(len(pods), "pod") if len(pods) > 1 else ""
-    return ", ".join(filter(None, (several, f"running for {ago(now - pods[0].created)}", pods[0].waiting_reason)))
+    oldest = pods[0]
+    details = [f"running for {ago(now - oldest.created)}"]
+    if len(pods) > 1:
+        details.insert(0, count(len(pods), "pod"))
+    if oldest.waiting_reason:
+        details.append(oldest.waiting_reason)
+    return ", ".join(details)
 
 
 class AwaitJobs(Wait):
@@ -80,13 +85,16 @@ class AwaitJobs(Wait):
         return Needed(what, again=True)
 
     def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Only poll, so that a timeout can list the Jobs and the flags that would evict them."""
         jobs: list[str] = []
 
         def check() -> str:
-            jobs[:] = self._read_jobs(writer, step)
+            nonlocal jobs
+            jobs = self._read_jobs(writer, step)
             return f"{count(len(jobs), 'Job')} to finish: {names(jobs)}" if jobs else ""
 
-        if poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now()):
+        poll_until_clear(run, check, (run.deadline or 0.0) - run.clock.now())
+        if jobs:
             late = f"{count(len(jobs), 'Job')} on {step.node} did not finish within {elapsed(step.timeout_s or 0)}"
             at_risk = accept_flag(AT_RISK, ",".join(job.partition(" ")[0] for job in jobs))
             raise GoalNotReached(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import GoalNotReached
@@ -13,30 +14,41 @@ from orchestrator.output.text import count
 from orchestrator.text import names
 
 
+class FailedMove(NamedTuple):
+    """The working pods of a Deployment whose replacements fail."""
+
+    pods: list[str]  # their keys
+    why: str
+
+
 @dataclass(slots=True)
 class KeptPods:
     """What all phases of one node's drain have kept."""
 
-    #: The working pods whose replacements fail: their keys by Deployment, and why.
-    failed: dict[str, tuple[list[str], str]] = field(default_factory=dict)
+    failed: dict[str, FailedMove] = field(default_factory=dict)  # by Deployment
     spared: list[str] = field(default_factory=list)  # the keys of the pods that no other node can run
+
+    def forget_recovered(self, evicted: set[str]) -> None:
+        """Forget the failures of Deployments with an `evicted` pod: its replacement has become ready after all."""
+        self.failed = {name: move for name, move in self.failed.items() if evicted.isdisjoint(move.pods)}
 
     def lines(self) -> list[str]:
         """Describe the pods for an error message."""
-        lines = [f"  {name}: {why}" for name, (_, why) in self.failed.items()]
+        lines = [f"  {name}: {move.why}" for name, move in self.failed.items()]
         if self.spared:
             lines.append(f"  also kept, for lack of another node: {names(self.spared)}")
         return lines
 
     def error(self, node: str, handlings: Mapping[str, Handling], stranded: Sequence[str]) -> GoalNotReached:
         """Return the error of the drain. `stranded` lists the workloads that the run has already taken down."""
-        lines, remedy = self.lines(), "fix the new pods, then resume"
+        lines = self.lines()
+        remedy = "fix the new pods, then resume"
         if stranded:
             lines.append(f"  down until you uncordon, and possibly needed by the new pods: {names(stranded)}")
         if not self.failed:
             head = f"the drain of {node} stopped, because a replacement for a pod of another node fails"
             return GoalNotReached("\n".join([head, *lines]), remedy=remedy)
-        pods = [key for keys, _ in self.failed.values() for key in keys]
+        pods = [key for move in self.failed.values() for key in move.pods]
         head = f"{count(len(pods), 'working pod')} on {node} not evicted, to avoid an outage"
         flags = [accept_flag(AT_RISK, ",".join(self.failed))]
         if any(handlings[key].required for key in pods):

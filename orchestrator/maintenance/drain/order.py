@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
 from orchestrator.maintenance.drain_rules.moved_pods import application, original_labels
 
@@ -20,15 +21,19 @@ def groups(pods: Iterable[Pod], evict_last: Sequence[str]) -> tuple[tuple[Pod, .
     found: list[list[Pod]] = [[] for _ in range(len(selectors) + 1)]
     for pod in pods:
         labels = original_labels(pod)
-        matching = (turn for turn, selector in enumerate(selectors, start=1) if selector.holds(labels))
+        matching = (index for index, selector in enumerate(selectors, start=1) if selector.holds(labels))
         found[max(matching, default=0)].append(pod)
     return tuple(map(tuple, found))
 
 
 def webhooks_first(pods: Sequence[Pod], handlings: Mapping[str, Handling]) -> list[tuple[Pod, ...]]:
-    """Return the pods of each workload that moves by itself, then all others."""
+    """Split the pods into phases: one for each webhook backend that has to move alone, then one for all others."""
     # Source: hashicorp/vault-k8s#141: two injectors overwrite each other's CA, and pods then start without secrets.
-    alone = sorted({application(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone})
-    phases = [tuple(pod for pod in pods if application(pod) == workload) for workload in alone]
-    others = tuple(pod for pod in pods if application(pod) not in alone)
+    backends = {application(pod) for pod in pods if handlings.get(pod.key, EVICTION).moves_alone}
+    phases = [_pods_of(workload, pods) for workload in sorted(backends)]
+    others = tuple(pod for pod in pods if application(pod) not in backends)
     return [*phases, others] if others else phases
+
+
+def _pods_of(workload: ApplicationKey, pods: Iterable[Pod]) -> tuple[Pod, ...]:
+    return tuple(pod for pod in pods if application(pod) == workload)

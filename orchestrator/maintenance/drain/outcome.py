@@ -8,11 +8,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiError
-from orchestrator.kube.causes import find_causes, pods_in
+from orchestrator.kube.causes import find_causes
 from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
+from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
 from orchestrator.maintenance.drain_rules.moved_pods import application, serves
 from orchestrator.output.text import count
@@ -24,10 +25,10 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 #: The scheduler decides on a new pod within this time. A StatefulSet creates its pod when the old one is gone.
-SCHEDULED_S = 2.0
+SCHEDULING_TIMEOUT_S = 2.0
 PAUSE_S = 0.25
 #: The longest message of Kubernetes in a line.
-SENTENCE = 76
+MAX_MESSAGE_LENGTH = 76
 
 #: Nothing replaces a bare pod, and a Job starts its next pod after a back-off. The forecast reports both.
 _NOT_REPLACED = frozenset({"Pod", "Job"})
@@ -36,7 +37,7 @@ _ByWorkload = Mapping[ApplicationKey, Sequence[Pod]]
 
 
 @dataclass(frozen=True, slots=True)
-class _Result:
+class _WorkloadPods:
     """The pods of a workload: the ready ones before the drain, and all that are not terminating now."""
 
     name: str
@@ -57,22 +58,30 @@ class _Result:
     @property
     def undecided(self) -> bool:
         """Whether it has no ready pod, and it is too early to tell whether one will start."""
-        placed = any(pod.node for pod in self.after)
-        return not placed and not (self.after and len(self.stuck) == len(self.after))
+        is_scheduled = any(pod.node for pod in self.after)
+        return not is_scheduled and not self.are_all_stuck
+
+    @property
+    def are_all_stuck(self) -> bool:
+        return bool(self.after) and len(self.stuck) == len(self.after)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether it had a ready pod, and now has none that is ready or starting."""
+        return bool(self.before) and (self.undecided or self.are_all_stuck)
 
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
-    owned = {application(pod): pod for pod in evicted if not pod.finished and not (pod.pinned and serves_volumes(pod))}
-    gone = {key: pod for key, pod in owned.items() if key.kind not in _NOT_REPLACED}
+    gone = {application(pod): pod for pod in evicted if _expects_replacement(pod)}
     try:
-        workloads = _read(reader, gone, _by_workload(filter(serves, before.pods), gone), run)
+        workloads = _read_workloads(reader, gone, _by_workload(filter(serves, before.pods), gone), run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
     starting = []
     for each in workloads:
-        if each.before and not each.ready and (each.undecided or len(each.stuck) == len(each.after)):
+        if each.is_down:
             run.emit("drain.stopped", level="warning", why=f"{each.name} is down: {_why(reader, each, each.after)}")
         elif each.ready < len(each.before) and each.stuck:
             why = f"{each.name} has {each.ready} of {len(each.before)} pods Ready: {_why(reader, each, each.stuck)}"
@@ -85,19 +94,25 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
         run.emit("drain.starting", workloads=starting)
 
 
-def _read(
+def _expects_replacement(pod: Pod) -> bool:
+    is_node_storage = pod.pinned and serves_volumes(pod)
+    return not pod.finished and not is_node_storage and application(pod).kind not in _NOT_REPLACED
+
+
+def _read_workloads(
     reader: KubeReader, gone: Mapping[ApplicationKey, Pod], before: _ByWorkload, run: StepContext
-) -> list[_Result]:
+) -> list[_WorkloadPods]:
     """Read the workloads. Those without any pod on a node get a moment to create and schedule one."""
-    found: dict[ApplicationKey, _Result] = {}
-    unread, end = set(gone), run.clock.now() + SCHEDULED_S
+    found: dict[ApplicationKey, _WorkloadPods] = {}
+    unread = set(gone)
+    deadline = run.clock.now() + SCHEDULING_TIMEOUT_S
     while unread:
-        pods = (pod for namespace in sorted({key.namespace for key in unread}) for pod in pods_in(reader, namespace))
+        pods = pods_in_namespaces(reader, {key.namespace for key in unread})
         after = _by_workload((pod for pod in pods if pod.deleting_since is None and not pod.finished), unread)
         for key in unread:
-            found[key] = _Result(f"{key.namespace}/{key.name}", gone[key], before[key], after[key])
+            found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", gone[key], before[key], after[key])
         unread = {key for key in unread if found[key].undecided}
-        if not unread or run.clock.now() >= end or run.stopping():
+        if not unread or run.clock.now() >= deadline or run.stopping():
             break
         run.clock.sleep(PAUSE_S)
     return [found[key] for key in sorted(found) if found[key].after or not _is_scaled_to_zero(reader, key)]
@@ -113,33 +128,35 @@ def _is_scaled_to_zero(reader: KubeReader, workload: ApplicationKey) -> bool:
 
 
 def _by_workload(pods: Iterable[Pod], wanted: Iterable[ApplicationKey]) -> _ByWorkload:
-    namespaces, found = {key.namespace for key in wanted}, defaultdict(list)
+    namespaces = {key.namespace for key in wanted}
+    found = defaultdict(list)
     for pod in pods:
         if pod.namespace in namespaces:
             found[application(pod)].append(pod)
     return found
 
 
-def _why(reader: KubeReader, workload: _Result, stuck: Sequence[Pod]) -> str:
+def _why(reader: KubeReader, workload: _WorkloadPods, stuck: Sequence[Pod]) -> str:
     """Describe why the pods do not become ready, or why there are none."""
     if not stuck:
         what = "it has no pods"
-    elif placed := [pod for pod in stuck if pod.node]:
-        what = f"{count(len(placed), 'pod')} cannot start ({placed[0].waiting_reason or 'crashing'})"
+    elif scheduled := [pod for pod in stuck if pod.node]:
+        what = f"{count(len(scheduled), 'pod')} cannot start ({scheduled[0].waiting_reason or 'crashing'})"
     else:
         what = f"{count(len(stuck), 'pod')} cannot be scheduled"
     causes = find_causes(reader, stuck, [workload.evicted])
-    return f"{what}: {shorten(causes[0].says, SENTENCE)}" if causes else what
+    return f"{what}: {shorten(causes[0].says, MAX_MESSAGE_LENGTH)}" if causes else what
 
 
-def _lost_zones(workload: _Result, zones: Mapping[str, str]) -> str:
-    """Report that the workload runs in fewer zones; "" if it does not, or if that depends on pods without a node."""
-    placed = [pod for pod in workload.after if pod.node]
-    if not all(pod.node in zones for pod in placed):  # a new node may be in any zone
-        return ""
-    before, after = ({zones[pod.node] for pod in pods if pod.node in zones} for pods in (workload.before, placed))
-    settled = len(placed) >= len(workload.before) or workload.stuck
+def _lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None:
+    """Describe the zones that the workload has lost, unless pending pods may still return to them."""
+    scheduled = [pod for pod in workload.after if pod.node]
+    if not all(pod.node in zones for pod in scheduled):  # a new node may be in any zone
+        return None
+    before = {zones[pod.node] for pod in workload.before if pod.node in zones}
+    after = {zones[pod.node] for pod in scheduled}
+    settled = len(scheduled) >= len(workload.before) or workload.stuck
     if not after or not settled or len(after) >= len(before):
-        return ""
+        return None
     left = ", ".join(sorted(before - after))
     return f"{workload.name} runs in {count(len(after), 'zone')} instead of {len(before)}: it has no pod in {left}"

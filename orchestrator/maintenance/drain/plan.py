@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, recorded
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams, recorded
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
 from orchestrator.maintenance.drain.job_steps import AwaitJobs
@@ -50,7 +50,7 @@ def uncordon(
     names = tuple(nodes)
     params = Uncordon.Params(owner=owner, force_owner=force_owner)
     build = PlanBuilder()
-    build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in names))
+    _add_wave(build, names, params, PATCH_TIMEOUT_S)
     _end_moves(build, moving)
     rejoin_balancers(build, excluded or {})
     return build.plan("uncordon", _title("uncordon", names))
@@ -82,7 +82,10 @@ def drain(
         steps = empty_node(build, node, flags, timeout_s) + await_interrupted(build, node, flags, cordoned=True)
         return hooks.around(build, node, steps)
 
-    for wave in [tuple(wave) for wave in waves] or [(name,) for name in names]:
+    groups = [tuple(wave) for wave in waves]
+    if not groups:
+        groups = [(name,) for name in names]
+    for wave in groups:
         if not cordon_first:
             _cordon(build, wave, params)
         build.wave(*map(lane, wave))
@@ -123,39 +126,47 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     build = PlanBuilder(of_run=run)
     end_drains(build, plan, history)
     handover.undo(build, plan, history)
-    started = [step for step in plan.steps_of(Cordon.Params) if step.id in history]
-    steps = (
-        build.step(
-            step.node,
-            RestoreScheduling.Params(found_unschedulable=was_unschedulable(history, step.id)),
-            PATCH_TIMEOUT_S,
-        )
-        for step in started
-    )
-    if started:
-        build.wave(*([step] for step in steps))
+    lanes = []
+    for step in plan.steps_of(Cordon.Params):
+        if step.id in history:
+            params = RestoreScheduling.Params(found_unschedulable=was_unschedulable(history, step.id))
+            lanes.append([build.step(step.node, params, PATCH_TIMEOUT_S)])
+    if lanes:
+        build.wave(*lanes)
     return build.plan("release", f"release {run}")
 
 
 def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
     """Add waves that end what the drains of `plan` began: eviction requests, moves, and exclusions from balancers."""
-    begun = [
-        (step.node, facts) for step in plan.steps_of(DrainParams) if (facts := recorded(history, step.id, Drain.Facts))
-    ]
-    if asking := dict.fromkeys(node for node, facts in begun if facts.requests is not None):
-        build.wave(*([build.step(node, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)] for node in asking))
-    _end_moves(build, (node for node, facts in begun if facts.moves or facts.relabels))
+    with_requests = []
+    with_moves = []
+    for drain_step in plan.steps_of(DrainParams):
+        facts = recorded(history, drain_step.id, Drain.Facts)
+        if facts is None:
+            continue
+        if facts.requests is not None:
+            with_requests.append(drain_step.node)
+        if facts.moves or facts.relabels:
+            with_moves.append(drain_step.node)
+    _add_wave(build, with_requests, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)
+    _end_moves(build, with_moves)
     leaving = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in history)
     rejoin_balancers(build, {step.node: step.params.plan for step in leaving})
 
 
-def _end_moves(build: PlanBuilder, found: Iterable[str]) -> None:
-    if nodes := dict.fromkeys(found):
-        build.wave(*([build.step(node, EndMoves.Params(), END_MOVES_TIMEOUT_S)] for node in nodes))
+def _end_moves(build: PlanBuilder, nodes: Iterable[str]) -> None:
+    _add_wave(build, nodes, EndMoves.Params(), END_MOVES_TIMEOUT_S)
 
 
-def _cordon(build: PlanBuilder, nodes: tuple[str, ...], params: Cordon.Params) -> None:
-    build.wave(*([build.step(name, params, PATCH_TIMEOUT_S)] for name in nodes))
+def _cordon(build: PlanBuilder, nodes: Iterable[str], params: Cordon.Params) -> None:
+    _add_wave(build, nodes, params, PATCH_TIMEOUT_S)
+
+
+def _add_wave(build: PlanBuilder, nodes: Iterable[str], params: StepParams, timeout_s: float) -> None:
+    """Run the same step once on each node, concurrently."""
+    lanes = [[build.step(node, params, timeout_s)] for node in dict.fromkeys(nodes)]
+    if lanes:
+        build.wave(*lanes)
 
 
 def _title(verb: str, nodes: tuple[str, ...]) -> str:

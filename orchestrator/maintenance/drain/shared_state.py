@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from orchestrator.engine.clock import Clock
 from orchestrator.maintenance.drain.kept_pods import KeptPods
 
-#: From the probe of a drain until it starts, if it does. The runner only writes its journal in between.
+#: How long after its probe a drain is expected to start. The runner only writes its journal in between.
 START_S = 2.0
 
 
@@ -18,12 +18,14 @@ class SharedState:
     """What the concurrent drains of this process share."""
 
     def __init__(self) -> None:
-        self.pods: set[str] = set()  # UIDs of evicted pods, so that no drain counts on a pod that another removes
-        self.turns: dict[tuple[str, str], object] = {}  # by Deployment, so that two drains respect maxSurge and the PDB
+        #: UIDs of evicted pods, so that no drain counts on a pod that another removes.
+        self.evicted: set[str] = set()
+        #: Deployment -> the `MoveQueue` that may move its pods now, so that two drains respect maxSurge and the PDB.
+        self.turns: dict[tuple[str, str], object] = {}
         self.lock = threading.Lock()
         self.moving: set[str] = set()  # the nodes whose drains have yet to finish their moves
         self.kept: dict[str, KeptPods] = {}  # by node
-        self._begun: set[str] = set()  # IDs of steps: an upgrade may drain a node several times
+        self._started_steps: set[str] = set()  # IDs of steps: an upgrade may drain a node several times
         self._expected_until: dict[str, float] = {}  # node -> until when its drain may be about to start
 
     def others_may_move(self, node: str, now: float) -> bool:
@@ -34,7 +36,7 @@ class SharedState:
     @contextmanager
     def probing(self, node: str, step: str, clock: Clock) -> Iterator[None]:
         """Expect the drain of a node. Probing a full node can take longer than draining a small one."""
-        if step in self._begun:  # this probe verifies a drain
+        if step in self._started_steps:  # this probe verifies a drain
             yield
             return
         self._expected_until[node] = math.inf
@@ -51,7 +53,7 @@ class SharedState:
     @contextmanager
     def draining(self, node: str, step: str) -> Iterator[None]:
         """Announce the drain of a node, so that the others wait for its moves."""
-        self._begun.add(step)
+        self._started_steps.add(step)
         self.kept[node] = KeptPods()
         self.moving.add(node)
         self._expected_until.pop(node, None)

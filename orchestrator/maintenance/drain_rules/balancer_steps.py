@@ -24,7 +24,9 @@ def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadB
     others = {n.name for n in nodes if n.name != node and n.ready and EXCLUDE_FROM_BALANCERS not in n.labels}
     if not others:
         return "it is the last node that serves"
-    for balancer in (each for each in balancers if each.local):
+    for balancer in balancers:
+        if not balancer.local:
+            continue
         if balancer.nodes is None and not drained:
             return f"it may be the last node that serves {balancer.service}, whose endpoints cannot be read"
         if balancer.nodes and node in balancer.nodes and not balancer.nodes & others:
@@ -59,7 +61,8 @@ class LeaveBalancers(Converge):
         self._one_at_a_time = threading.Lock()  # or parallel lanes could label the last two nodes
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        nodes, balancers = reader.nodes(), reader.load_balancers()
+        nodes = reader.nodes()
+        balancers = reader.load_balancers()
         node = next((each for each in nodes if each.name == step.node), None) or reader.node(step.node)
         own = _own_exclusion(node, step)
         return self.Facts(

@@ -46,14 +46,14 @@ def closed(budget: Budget) -> ClosedBudget | None:
         return ClosedBudget("the disruption controller has not processed it yet")
     if budget.allowed > 0 or (budget.expected == 0 and budget.healthy == 0):
         return None
-    return _counted(budget)
+    return _explain_numbers(budget)
 
 
 def _numbers(budget: Budget) -> str:
     return f"{budget.healthy} of {budget.expected} pods healthy, {budget.needed} required"
 
 
-def _counted(budget: Budget) -> ClosedBudget:
+def _explain_numbers(budget: Budget) -> ClosedBudget:
     """Explain the numbers of a PDB that allows no eviction."""
     numbers = _numbers(budget)
     if budget.expected == 0:
@@ -80,9 +80,9 @@ def opening_on_demand(why: str) -> str:
 
 def explained(budget: Budget) -> str:
     """Explain why a pod waits for `budget`."""
-    shut = closed(budget)
+    blocker = closed(budget)
     state = f"allows {budget.allowed} at a time" if budget.allowed else "blocks eviction"
-    return f"PDB {budget.key} ({budget.rule}) {state}: {shut.why if shut else _numbers(budget)}"
+    return f"PDB {budget.key} ({budget.rule}) {state}: {blocker.why if blocker else _numbers(budget)}"
 
 
 def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> ClosedBudget | None:
@@ -97,6 +97,6 @@ def permanent_blocker(pod: Pod, budgets: Iterable[Budget], now: float) -> Closed
         why = f"matched by {len(covering)} PDBs ({names}), so the API server refuses to evict it"
         return ClosedBudget(why, ONE_BUDGET)
     for budget in covering:
-        if budget.failed and (shut := closed(budget)) and (pod.ready or not budget.always_allow_unhealthy):
-            return ClosedBudget(f"blocked by PDB {budget.name}: {shut.why}", f"PDB {budget.key}: {shut.remedy}")
+        if budget.failed and (blocker := closed(budget)) and (pod.ready or not budget.always_allow_unhealthy):
+            return ClosedBudget(f"blocked by PDB {budget.name}: {blocker.why}", f"PDB {budget.key}: {blocker.remedy}")
     return None

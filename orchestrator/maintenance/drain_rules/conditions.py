@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeWriter
 
-IN_PROGRESS, DRAINED = "DrainInProgress", "Drained"
+IN_PROGRESS = "DrainInProgress"
+DRAINED = "Drained"
 
 
 def _conditions(in_progress: str, drained: str, reason: str, message: str) -> Mapping[str, NodeCondition]:

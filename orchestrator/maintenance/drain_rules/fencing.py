@@ -22,4 +22,8 @@ def out_of_service(node: Node) -> bool:
 
 def leaving(pods: Iterable[Pod]) -> tuple[Pod, ...]:
     """Return the pods that the taint removes. Static pods tolerate everything, and so do some DaemonSets."""
-    return tuple(p for p in pods if not p.mirror and not any(t.covers(OUT_OF_SERVICE) for t in p.tolerations))
+    return tuple(pod for pod in pods if not pod.mirror and not _tolerates_taint(pod))
+
+
+def _tolerates_taint(pod: Pod) -> bool:
+    return any(toleration.covers(OUT_OF_SERVICE) for toleration in pod.tolerations)

@@ -6,7 +6,7 @@ listed, not only the last.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING
@@ -90,42 +90,67 @@ def judge(
     """
     # Source: k8s.io/kubectl `pkg/drain/filters.go` 1.37: the filters run in this order, and the first one that does not
     # delete the pod ends the chain.
-    if _left_long_ago(pod, rules, now):
+    if is_overdue(pod, rules.skip_wait_for_delete_timeout_s, now):
         return PodVerdict(pod, PodAction.LEAVE, (LEAVING,))
-    if why := kept(pod, now):
-        return PodVerdict(pod, PodAction.LEAVE, (Reason(why),))
+    if is_stuck_on_finalizers(pod, now):
+        return PodVerdict(pod, PodAction.LEAVE, (Reason(describe_finalizers(pod)),))
     refusals: list[Reason] = []
     notes: list[Reason] = []
     if _of_daemon_set(pod) and pod.controller:
-        why = missing[pod.namespace, pod.controller.name]
-        if not why:
-            outcome, reason = (
-                (PodAction.LEAVE, DAEMON_SET_LEFT) if rules.ignore_daemonsets else (PodAction.REFUSE, DAEMON_SET)
-            )
-            return PodVerdict(pod, outcome, (reason,))
-        orphan = Reason(f"its DaemonSet does not exist ({why})", "" if rules.force else "--force")
-        (notes if rules.force else refusals).append(orphan)
+        lookup_error = missing[pod.namespace, pod.controller.name]
+        if not lookup_error:
+            return _daemon_set_verdict(pod, rules)
+        orphaned = f"its DaemonSet does not exist ({lookup_error})"
+        if rules.force:
+            notes.append(Reason(orphaned))
+        else:
+            refusals.append(Reason(orphaned, "--force"))
     if pod.mirror and not refusals:
         return PodVerdict(pod, PodAction.LEAVE, (MIRROR,))
     if not pod.finished and PROBE_LABEL not in pod.labels:
-        checks = (
-            (pod.empty_dir, rules.delete_emptydir_data, EMPTY_DIR_LOST, EMPTY_DIR),
-            (pod.controller is None and pod.move is None, rules.force, NO_CONTROLLER_LOST, NO_CONTROLLER),
-        )
-        notes += [note for applies, allowed, note, _ in checks if applies and allowed]
-        refusals += [refusal for applies, allowed, _, refusal in checks if applies and not allowed]
-        if not rules.disable_eviction and (shut := permanent_blocker(pod, budgets, now)):
-            refusals.append(Reason(shut.why, remedy=shut.remedy))
+        notes += _losses(pod)
+        refusals += _refusals(pod, rules, budgets, now)
     if refusals:
         return PodVerdict(pod, PodAction.REFUSE, tuple(refusals))
     return PodVerdict(pod, PodAction.EVICT, tuple(notes))
 
 
-def kept(pod: Pod, now: float) -> str:
-    """Describe which finalizers keep the object of an ended pod for longer than usual; "" if none do."""
+def _daemon_set_verdict(pod: Pod, rules: Rules) -> PodVerdict:
+    if rules.ignore_daemonsets:
+        return PodVerdict(pod, PodAction.LEAVE, (DAEMON_SET_LEFT,))
+    return PodVerdict(pod, PodAction.REFUSE, (DAEMON_SET,))
+
+
+def _losses(pod: Pod) -> Iterator[Reason]:
+    """Yield what the eviction of a running pod destroys."""
+    if pod.empty_dir:
+        yield EMPTY_DIR_LOST
+    if _is_unmanaged(pod):
+        yield NO_CONTROLLER_LOST
+
+
+def _refusals(pod: Pod, rules: Rules, budgets: Iterable[Budget], now: float) -> Iterator[Reason]:
+    """Yield why a running pod must not be evicted."""
+    if pod.empty_dir and not rules.delete_emptydir_data:
+        yield EMPTY_DIR
+    if _is_unmanaged(pod) and not rules.force:
+        yield NO_CONTROLLER
+    if not rules.disable_eviction and (blocker := permanent_blocker(pod, budgets, now)):
+        yield Reason(blocker.why, remedy=blocker.remedy)
+
+
+def _is_unmanaged(pod: Pod) -> bool:
+    return pod.controller is None and pod.move is None
+
+
+def is_stuck_on_finalizers(pod: Pod, now: float) -> bool:
+    """Return whether finalizers keep the object of a terminated pod for longer than usual."""
     kept_s = pod.kept_s(now)
-    if kept_s is None or kept_s <= KEPT_S:
-        return ""
+    return kept_s is not None and kept_s > KEPT_S
+
+
+def describe_finalizers(pod: Pod) -> str:
+    """Describe which finalizers keep the object of a terminated pod."""
     which = "the finalizer" if len(pod.finalizers) == 1 else "the finalizers"
     return f"it has terminated, and only its owner can remove {which} {', '.join(pod.finalizers)}"
 
@@ -134,8 +159,8 @@ def _of_daemon_set(pod: Pod) -> bool:
     return of_daemon_set(pod) and not pod.finished
 
 
-def _left_long_ago(pod: Pod, rules: Rules, now: float) -> bool:
+def is_overdue(pod: Pod, skip_wait_s: int, now: float) -> bool:
     """Apply kubectl's `--skip-wait-for-delete-timeout`: whole seconds since the end of the grace period; 0 is off."""
-    if rules.skip_wait_for_delete_timeout_s <= 0 or pod.deleting_since is None:
+    if skip_wait_s <= 0 or pod.deleting_since is None:
         return False
-    return int(now - pod.deleting_since - pod.deletion_grace_s) > rules.skip_wait_for_delete_timeout_s
+    return int(now - pod.deleting_since - pod.deletion_grace_s) > skip_wait_s

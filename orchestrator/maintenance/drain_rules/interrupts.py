@@ -40,7 +40,9 @@ def serves_volumes(pod: Pod) -> bool:
 
 def shared_budget(pod: Pod, budgets: Iterable[Budget], pods: Collection[Pod]) -> Budget | None:
     """Return a PDB of the pod that also protects other workloads, which a deletion would bypass."""
-    for budget in (each for each in budgets if each.covers(pod)):
+    for budget in budgets:
+        if not budget.covers(pod):
+            continue
         covered = (other for other in pods if budget.covers(other) and not other.finished)
         if any(application(other) != application(pod) for other in covered):
             return budget

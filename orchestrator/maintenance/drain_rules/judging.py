@@ -28,7 +28,7 @@ def runs_job(pod: Pod) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class JudgedPods:
+class ClassifiedPods:
     """The pods of a node, and what a drain does with each of them."""
 
     pods: PodList  # the pods that the selector selects, with the resource version for a watch
@@ -39,21 +39,24 @@ class JudgedPods:
 
     def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
         """Return the verdicts with that outcome."""
-        return tuple(v for v in self.verdicts if v.outcome is outcome)
+        return tuple(verdict for verdict in self.verdicts if verdict.outcome is outcome)
 
 
-def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -> JudgedPods:
+def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float) -> ClassifiedPods:
     """Read the pods of `node`, and decide about each of them. `now` is wall-clock time."""
     pods = reader.pods_on(node, params.pod_selector)
     rules = params.rules()
     missing = {key: reader.daemon_set_missing(*key) for key in daemon_sets(pods.pods)}
-    verdicts = tuple(judge(p, rules, missing=missing, budgets=(), now=now) for p in pods.pods)
-    if all(v.outcome is PodAction.LEAVE for v in verdicts):
-        return JudgedPods(pods, verdicts, ())
+
+    def classify(pod: Pod, budgets: tuple[Budget, ...]) -> PodVerdict:
+        if is_interrupted(pod, params.interrupt):
+            budgets = ()
+        return judge(pod, rules, missing=missing, budgets=budgets, now=now)
+
+    verdicts = tuple(classify(pod, budgets=()) for pod in pods.pods)
+    if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):  # no need to read the PDBs
+        return ClassifiedPods(pods, verdicts, ())
     budgets = reader.budgets()
-    verdicts = tuple(
-        judge(p, rules, missing=missing, budgets=() if is_interrupted(p, params.interrupt) else budgets, now=now)
-        for p in pods.pods
-    )
-    jobs = tuple(p.key for p in pods.pods if params.wait_for_jobs_s and runs_job(p))
-    return JudgedPods(pods, verdicts, budgets, jobs=jobs)
+    verdicts = tuple(classify(pod, budgets) for pod in pods.pods)
+    jobs = tuple(pod.key for pod in pods.pods if params.wait_for_jobs_s and runs_job(pod))
+    return ClassifiedPods(pods, verdicts, budgets, jobs=jobs)

@@ -34,7 +34,8 @@ def deployment_of(pod: Pod) -> str:
     """
     if pod.move:
         return pod.move.replica_set.removesuffix(f"-{pod.move.labels.get(HASH_LABEL, '')}")
-    owner, label = pod.controller, pod.labels.get(HASH_LABEL, "")
+    owner = pod.controller
+    label = pod.labels.get(HASH_LABEL, "")
     if owner is None or (owner.kind, owner.api_version) != ("ReplicaSet", "apps/v1") or not label:
         return ""
     return owner.name.removesuffix(f"-{label}") if owner.name.endswith(f"-{label}") else ""

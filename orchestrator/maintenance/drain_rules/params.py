@@ -47,15 +47,14 @@ class DrainParams(StepParams, frozen=True):
     move_first_of: tuple[str, ...] = ()  # the same for single Deployments, such as `shop/db=never`
     #: The subjects of `--accept ApplicationsAtRisk`: the verdicts `never` and `lost`, or workloads as `NAMESPACE/NAME`.
     despite: tuple[str, ...] = ()
-    wait_for_jobs_s: float = (
-        NO_WAIT  # how long running Jobs may take to finish before any pod is evicted; 0 evicts them
-    )
+    #: How long running Jobs may take to finish before any pod is evicted; 0 evicts them.
+    wait_for_jobs_s: float = NO_WAIT
     evict_last: tuple[str, ...] = ()  # label selectors of the pods that go after all others, in this order
     eviction_requests: bool = False  # use EvictionRequests where the API server serves them
     interrupt: tuple[str, ...] = ()  # workloads as `NAMESPACE/NAME`, whose pods are deleted last, despite their PDBs
 
     def rules(self) -> Rules:
-        """Return the flags that decide on pods. Both types have the same names."""
+        """Return the flags that decide which pods are evicted."""
         return Rules(**{rule.name: getattr(self, rule.name) for rule in fields(Rules)})
 
 

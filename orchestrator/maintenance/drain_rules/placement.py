@@ -21,7 +21,7 @@ CORDON = Taint(_UNSCHEDULABLE_TAINT, "", "NoSchedule")
 _NOT_READY_TAINTS = frozenset({"node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"})
 #: The taints that Kubernetes sets by itself, except for the cordon's. Owners of nodes use the same prefix for theirs.
 #: Source: core/v1, `well_known_taints.go`.
-_TAINTS_OF_KUBERNETES = _NOT_READY_TAINTS | {
+_BUILT_IN_TAINTS = _NOT_READY_TAINTS | {
     OUT_OF_SERVICE,
     *(f"node.kubernetes.io/{what}-pressure" for what in ("memory", "disk", "pid")),
     "node.kubernetes.io/network-unavailable",
@@ -50,23 +50,28 @@ def cordon_of(node: Node) -> NodeCordon | None:
     # field manager is that of its last change to any field, so it comes last.
     if not node.unschedulable:
         return None
-    tainted = next((t.since for t in node.taints if t.key == _UNSCHEDULABLE_TAINT), None)
+    tainted_at = next((t.since for t in node.taints if t.key == _UNSCHEDULABLE_TAINT), None)
     manager = node.cordoned_by
     name = manager.name if manager else ""
     if record := node.cordon:
-        return NodeCordon(record.owner, record.reason, record.run, name, record.at or tainted)
-    return NodeCordon("", "", "", name, tainted or (manager.at if manager else None))
+        return NodeCordon(record.owner, record.reason, record.run, name, record.at or tainted_at)
+    changed_at = manager.at if manager else None
+    return NodeCordon(owner="", reason="", run="", manager=name, since=tainted_at or changed_at)
 
 
 def obstacles(node: Node) -> tuple[str, ...]:
     """List what keeps new pods off `node`; empty if the node is schedulable."""
     cordon = cordon_of(node)
-    known = {_UNSCHEDULABLE_TAINT} if cordon else set()
-    found = [str(cordon)] if cordon else []
+    found = []
+    redundant: set[str] = set()  # taints that only repeat an obstacle
+    if cordon:
+        redundant.add(_UNSCHEDULABLE_TAINT)
+        found.append(str(cordon))
     if not node.ready:
-        known |= _NOT_READY_TAINTS
+        redundant |= _NOT_READY_TAINTS
         found.append(f"not Ready ({node.ready_reason})" if node.ready_reason else "not Ready")
-    return (*found, *(f"taint {t}" for t in node.taints if t.effect in REPELLING and t.key not in known))
+    found += [f"taint {taint}" for taint in node.taints if taint.effect in REPELLING and taint.key not in redundant]
+    return tuple(found)
 
 
 def shut_out(node: Node, now: float) -> str:
@@ -78,15 +83,17 @@ def shut_out(node: Node, now: float) -> str:
     if not node.ready:
         return ""
     ready_since = max(node.created, node.ready_since or 0.0)
-    return ", ".join(
-        str(t)
-        for t in node.taints
-        if t.key in (*_TAINTS_OF_KUBERNETES, CLUSTER_STOPPED) and t.effect in REPELLING
-        if t.key in (OUT_OF_SERVICE, CLUSTER_STOPPED) or now - max(ready_since, t.since or 0.0) > SETTLING_S
-    )
+    taints = []
+    for taint in node.taints:
+        is_permanent = taint.key in (OUT_OF_SERVICE, CLUSTER_STOPPED)
+        age_s = now - max(ready_since, taint.since or 0.0)
+        persists = taint.key in _BUILT_IN_TAINTS and age_s > SETTLING_S
+        if taint.effect in REPELLING and (is_permanent or persists):
+            taints.append(str(taint))
+    return ", ".join(taints)
 
 
-def moves(pod: Pod) -> bool:
+def is_recreated(pod: Pod) -> bool:
     """Return whether a drain evicts the pod and a controller replaces it."""
     return pod.controller is not None and pod.controller.kind != "DaemonSet" and pod.deleting_since is None
 
@@ -97,7 +104,7 @@ def may_return(pod: Pod) -> bool:
     Source: kube-scheduler, `plugins/nodeunschedulable`: a cordoned node takes pods that tolerate its taint. Operators
     of network plugins tolerate all taints.
     """
-    return moves(pod) and any(toleration.covers(CORDON) for toleration in pod.tolerations)
+    return is_recreated(pod) and any(toleration.covers(CORDON) for toleration in pod.tolerations)
 
 
 def ignores_cordon(pod: Pod) -> bool:
@@ -105,7 +112,7 @@ def ignores_cordon(pod: Pod) -> bool:
 
     Source: Kubernetes documentation, "Assigning Pods to Nodes", nodeName: the scheduler ignores such a pod.
     """
-    return may_return(pod) or (pod.pinned and moves(pod))
+    return may_return(pod) or (pod.pinned and is_recreated(pod))
 
 
 def why_no_node(others: Sequence[Node]) -> str:

@@ -9,7 +9,7 @@ from enum import StrEnum
 from orchestrator.kube.model import Budget, Pod, Workload
 from orchestrator.kube.products import Trait, has_trait
 from orchestrator.kube.workloads import LISTED, Owners
-from orchestrator.maintenance.drain_rules.filters import PodAction, Rules, judge
+from orchestrator.maintenance.drain_rules.filters import PodAction, Reason, Rules, judge
 from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
 
 
@@ -70,15 +70,16 @@ def unmanaged(
     """Return those `pods` that no controller would replace, by node, kind and name, except finished ones."""
     owners = Owners(workloads)
     all_budgets = tuple(budgets)
-    usual, forced = Rules(ignore_daemonsets=True), Rules(ignore_daemonsets=True, force=True)
+    usual = Rules(ignore_daemonsets=True)
+    forced = Rules(ignore_daemonsets=True, force=True)
     pods_found = [
         Unmanaged(
             pod,
             kind,
             _why(kind, pod),
-            drain=_drained(pod, kind, usual, all_budgets, now),
-            forced=_drained(pod, kind, forced, all_budgets, now),
-            lost=_lost(pod, kind),
+            drain=_after_drain(pod, kind, usual, all_budgets, now),
+            forced=_after_drain(pod, kind, forced, all_budgets, now),
+            lost=_after_node_loss(pod, kind),
         )
         for pod in pods
         if not pod.finished and (kind := _kind(pod, owners)) is not None
@@ -113,7 +114,7 @@ def _why(kind: UnmanagedKind, pod: Pod) -> str:
     return f"managed by {owner.kind} {owner.name} ({owner.api_version}), which may not recreate it"
 
 
-def _drained(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budget], now: float) -> Consequence:
+def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budget], now: float) -> Consequence:
     """Predict the effect of a drain by `rules`."""
     owner = pod.controller
     missing = {(pod.namespace, owner.name): "not found"} if owner else {}
@@ -121,22 +122,27 @@ def _drained(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[Budg
     if verdict.outcome is PodAction.LEAVE:
         return Consequence(PodOutcome.STAYS, "stays: only its kubelet can remove it")
     if verdict.outcome is PodAction.REFUSE:
-        whys = "; ".join(r.text + (f" ({r.flag} allows it)" if r.flag else "") for r in verdict.reasons)
-        flags = tuple(dict.fromkeys(r.flag for r in verdict.reasons))
-        return Consequence(PodOutcome.REFUSED, f"blocks the drain: {whys}", flags=flags if all(flags) else ())
+        reasons = "; ".join(map(_describe_refusal, verdict.reasons))
+        flags = tuple(dict.fromkeys(reason.flag for reason in verdict.reasons))
+        return Consequence(PodOutcome.REFUSED, f"blocks the drain: {reasons}", flags=flags if all(flags) else ())
     if pod.move:
         return Consequence(PodOutcome.DELETED, "deleted, because its ReplicaSet has a new pod")
     if kind is UnmanagedKind.CUSTOM:
         return Consequence(
-            PodOutcome.OWNER_DECIDES, f"evicted{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
+            PodOutcome.OWNER_DECIDES, f"evicted{_data_note(pod)}; its owner decides whether to recreate it"
         )
-    return Consequence(PodOutcome.DELETED, f"deleted permanently{_DATA[pod.empty_dir]}", pod.empty_dir)
+    return Consequence(PodOutcome.DELETED, f"deleted permanently{_data_note(pod)}", data_lost=pod.empty_dir)
 
 
-_DATA = {True: ", with its emptyDir data", False: ""}
+def _describe_refusal(reason: Reason) -> str:
+    return f"{reason.text} ({reason.flag} allows it)" if reason.flag else reason.text
 
 
-def _lost(pod: Pod, kind: UnmanagedKind) -> Consequence:
+def _data_note(pod: Pod) -> str:
+    return ", with its emptyDir data" if pod.empty_dir else ""
+
+
+def _after_node_loss(pod: Pod, kind: UnmanagedKind) -> Consequence:
     """Predict the effect of the permanent loss of the node."""
     # Source: the controller manager deletes the pods of an unreachable node after their tolerationSeconds (300 by
     # default), and what is left when the Node object goes; only a controller makes new ones. A kubelet that does come
@@ -144,6 +150,6 @@ def _lost(pod: Pod, kind: UnmanagedKind) -> Consequence:
     if kind is UnmanagedKind.STATIC:
         return Consequence(PodOutcome.WITH_NODE, "lost with the node; its kubelet restarts it if the node returns")
     if kind is UnmanagedKind.CUSTOM:
-        text = f"lost{_DATA[pod.empty_dir]}; its owner decides whether to recreate it"
-        return Consequence(PodOutcome.OWNER_DECIDES, text, pod.empty_dir)
-    return Consequence(PodOutcome.LOST, f"lost permanently{_DATA[pod.empty_dir]}", pod.empty_dir)
+        text = f"lost{_data_note(pod)}; its owner decides whether to recreate it"
+        return Consequence(PodOutcome.OWNER_DECIDES, text, data_lost=pod.empty_dir)
+    return Consequence(PodOutcome.LOST, f"lost permanently{_data_note(pod)}", data_lost=pod.empty_dir)

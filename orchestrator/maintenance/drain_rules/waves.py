@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from orchestrator.errors import BadUsage
@@ -37,30 +37,43 @@ def parse_size(text: str) -> WaveSize:
 @dataclass(slots=True)
 class _OpenWave:
     nodes: list[str] = field(default_factory=list)
-    taken: Counter[ApplicationKey] = field(default_factory=Counter)  # how many nodes of each workload it has
+    nodes_per_workload: Counter[ApplicationKey] = field(default_factory=Counter)
+
+    def can_add(self, at_risk: Mapping[ApplicationKey, int]) -> bool:
+        """Return whether each of a node's workloads would keep a node outside this wave."""
+        return all(self.nodes_per_workload[workload] + 1 < total for workload, total in at_risk.items())
 
 
 def waves(nodes: Sequence[str], size: WaveSize, pods: Iterable[Pod]) -> tuple[tuple[str, ...], ...]:
-    """Group the nodes, as far as possible in their order. No wave has all nodes with ready pods of a workload."""
-    most = size.of(len(nodes))
-    places: dict[ApplicationKey, set[str]] = defaultdict(set)
-    for pod in pods if most > 1 else ():
-        if serves(pod) and (application := replicated(pod)):
-            places[application].add(pod.node)
-    chosen, at_risk = {*nodes}, defaultdict(list)
-    for application, own in places.items():
-        for node in own if 1 < len(own) <= most and own <= chosen else ():
-            at_risk[node].append(application)
-    found: list[_OpenWave] = []
+    """Group the nodes, as far as possible in their order. Replicated workloads keep a Ready pod outside each wave."""
+    max_nodes = size.of(len(nodes))
+    if max_nodes == 1:
+        return tuple((node,) for node in nodes)
+    at_risk = _workloads_at_risk(set(nodes), max_nodes, pods)
+    all_waves: list[_OpenWave] = []
     unfilled: list[_OpenWave] = []
     for node in nodes:
-        safe = (wave for wave in unfilled if all(wave.taken[a] + 1 < len(places[a]) for a in at_risk[node]))
-        if (wave := next(safe, None)) is None:
+        wave = next((each for each in unfilled if each.can_add(at_risk[node])), None)
+        if wave is None:
             wave = _OpenWave()
-            found.append(wave)
+            all_waves.append(wave)
             unfilled.append(wave)
         wave.nodes.append(node)
-        wave.taken.update(at_risk[node])
-        if len(wave.nodes) == most:
+        wave.nodes_per_workload.update(at_risk[node].keys())
+        if len(wave.nodes) == max_nodes:
             unfilled.remove(wave)
-    return tuple(tuple(wave.nodes) for wave in found)
+    return tuple(tuple(wave.nodes) for wave in all_waves)
+
+
+def _workloads_at_risk(drained: set[str], max_nodes: int, pods: Iterable[Pod]) -> dict[str, dict[ApplicationKey, int]]:
+    """Return for each node the workloads that a single wave could take down, with their numbers of nodes."""
+    nodes_by_workload: dict[ApplicationKey, set[str]] = defaultdict(set)
+    for pod in pods:
+        if serves(pod) and (workload := replicated(pod)):
+            nodes_by_workload[workload].add(pod.node)
+    at_risk: dict[str, dict[ApplicationKey, int]] = {node: {} for node in drained}
+    for workload, nodes in nodes_by_workload.items():
+        if 1 < len(nodes) <= max_nodes and nodes.issubset(drained):
+            for node in nodes:
+                at_risk[node][workload] = len(nodes)
+    return at_risk

@@ -25,15 +25,21 @@ from orchestrator.errors import ApiError, HostError
 from orchestrator.kube.maintenance import NO_TUNNEL
 from orchestrator.kube.model import Pod
 
-#: Application -> where one of its pods accepts connections.
-Endpoints = Mapping[str, tuple[tuple[str, int], ...]]
+#: Workload -> the addresses and ports of one of its pods.
+Endpoints = dict[str, tuple[tuple[str, int], ...]]
+#: Workload -> `CONNECTED`, or the error of the connection.
+Results = dict[str, str]
 
-#: The most workloads to probe on a node, and the most endpoints of each: some pods declare 1,000 ports, and a control
+#: The result of a successful connection, as hosts report it and journals store it. Any other result is an error.
+CONNECTED = ""
+#: How many workloads to probe on a node, and how many endpoints of each: some pods declare 1,000 ports, and a control
 #: plane node probes for 32 nodes at the same time.
-MAX_APPLICATIONS, MAX_ENDPOINTS = 8, 2
-#: How many other nodes with pods are enough for a comparison, and among how many nodes they are looked for.
-OTHER_NODES, NODES = 3, 10
-#: Source: the kubelet's `port`. If it is another port, the error has it.
+MAX_WORKLOADS = 8
+MAX_ENDPOINTS = 2
+#: The pods of this many other nodes are probed. They are chosen from `MAX_CANDIDATE_NODES`.
+MAX_PEER_NODES = 3
+MAX_CANDIDATE_NODES = 10
+#: Source: the default of the kubelet's `port`. It is only used if an error does not contain the port.
 KUBELET_PORT = "10250"
 
 
@@ -43,124 +49,186 @@ KUBELET_PORT = "10250"
 class KubeletReach(msgspec.Struct, frozen=True):
     """Whether the API server reaches a node's kubelet."""
 
-    failure: str | None = None  # the error; "" without one, and None if the API server may not be asked
-    others: bool = False  # after a failure: it reaches another kubelet
-
-
-class PodReach(msgspec.Struct, frozen=True):
-    """Which workloads respond to connections from hosts. The mappings have each workload's error, or ""."""
-
-    asker: str = ""  # a control plane node other than the node itself
-    here: dict[str, str] = {}  # pods on the node, asked from `asker`
-    elsewhere: dict[str, str] = {}  # pods on other nodes, asked from the node
-    answering: list[str] = []  # workloads elsewhere that respond to `asker`; only read if nothing else responds
+    #: `CONNECTED` or the error; None if the check is not permitted.
+    result: str | None = msgspec.field(default=None, name="failure")
+    #: Whether it reaches the kubelet of another node. Only checked after an error.
+    reaches_peer: bool = msgspec.field(default=False, name="others")
 
 
 def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
     """Read whether the API server reaches the node's kubelet; if not, whether it reaches another one."""
     try:
-        failure = reader.kubelet_failure(node)
-        others = failure and any(not reader.kubelet_failure(other) for other in islice(_other_nodes(reader, node), 1))
-    except ApiError as err:  # no permission, or a proxy in front of the API server that does not know the path
-        return KubeletReach(str(err) if err.retryable else None, others=err.retryable)
-    return KubeletReach(failure, others=bool(others))
+        result = reader.kubelet_failure(node)
+        if result == CONNECTED:
+            return KubeletReach(CONNECTED)
+        peers = _peer_nodes(reader, node)
+        reaches_peer = bool(peers) and reader.kubelet_failure(peers[0]) == CONNECTED
+    except ApiError as err:
+        if err.retryable:  # count it as a failure, so that the check is repeated
+            return KubeletReach(str(err), reaches_peer=True)
+        return KubeletReach()  # no permission, or a proxy in front of the API server does not know the path
+    return KubeletReach(result, reaches_peer=reaches_peer)
 
 
 def kubelet_problems(node: str, facts: KubeletReach, before: KubeletReach | None) -> Iterator[str]:
-    """Yield why the API server does not reach the kubelet, unless it did not when the run began, or reaches none."""
-    failure = facts.failure
-    if failure and (facts.others if before is None else before.failure == ""):
-        if NO_TUNNEL in failure:
-            why = failure[failure.index(NO_TUNNEL) :]
-            yield f"{node} has no tunnel to the API server: check that its agent can reach all servers ({why})"
-            return
-        dialed = re.search(r"dial tcp \S+:(\d+): (?:connect: )?(.+)", failure)
-        port, why = dialed.groups() if dialed else (KUBELET_PORT, failure)
-        yield f"port {port} of {node} is not reachable from the API server: check the firewall ({why})"
+    """Yield why the kubelet is unreachable, if it was reachable `before`. Without a baseline, compare with a peer."""
+    if facts.result is None or facts.result == CONNECTED:
+        return
+    should_be_reachable = facts.reaches_peer if before is None else before.result == CONNECTED
+    if should_be_reachable:
+        yield _describe_kubelet_error(node, facts.result)
+
+
+def _describe_kubelet_error(node: str, error: str) -> str:
+    if NO_TUNNEL in error:
+        why = error[error.index(NO_TUNNEL) :]
+        return f"{node} has no tunnel to the API server: check that its agent can reach all servers ({why})"
+    dialed = re.search(r"dial tcp \S+:(?P<port>\d+): (?:connect: )?(?P<why>.+)", error)
+    port = dialed["port"] if dialed else KUBELET_PORT
+    why = dialed["why"] if dialed else error
+    return f"port {port} of {node} is not reachable from the API server: check the firewall ({why})"
 
 
 # ---- pods -----------------------------------------------------------------------------------------------------------
+
+
+class PodReach(msgspec.Struct, frozen=True):
+    """The results of connections to and from one node."""
+
+    #: A control plane node other than the node itself; "" if none is reachable.
+    source_host: str = msgspec.field(default="", name="asker")
+    #: From `source_host` to pods on the node.
+    inbound: Results = msgspec.field(default_factory=dict, name="here")
+    #: From the node to pods on other nodes.
+    outbound: Results = msgspec.field(default_factory=dict, name="elsewhere")
+    #: The workloads that `source_host` reaches on other nodes. Only checked if one direction fails completely.
+    reachable_elsewhere: list[str] = msgspec.field(default_factory=list, name="answering")
 
 
 class PodConnections:
     """Tries connections from hosts to pods. Thread-safe."""
 
     def __init__(self) -> None:
-        self._silent: set[str] = set()  # hosts that could not be asked
+        self._unreachable_hosts: set[str] = set()
         self._mutex = threading.Lock()
 
     def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> PodReach:
-        """Read whether pods of the node answer another host, and whether pods elsewhere answer the node's host."""
-        with self._mutex:
-            asker = next((name for name in control_planes if name != node and name not in self._silent), "")
-        here = _endpoints(reader.pods_on(node).pods)
-        elsewhere, comparable = _pods_elsewhere(reader, node, asker)
-        asked = {asker: here, node: elsewhere}
-        answers = run_all(asked, lambda host: self._connect(reader, host, asked[host]))
-        if asker in self._silent:
-            return self.read(reader, node, control_planes)
-        silent = any(found and all(found.values()) for found in answers.values())
-        answering = self._connect(reader, asker, comparable) if silent else {}
-        responding = [workload for workload, error in answering.items() if not error]
-        return PodReach(asker, here=answers[asker], elsewhere=answers[node], answering=responding)
+        """Connect from a control plane node to pods on `node`, and from `node` to pods on other nodes."""
+        source_host = self._choose_source_host(node, control_planes)
+        on_node = _endpoints(reader.pods_on(node).pods)
+        by_peer = _endpoints_by_peer(reader, node, source_host)
+        targets = {source_host: on_node, node: _merge(by_peer.values())}
+        results = run_all(targets, lambda host: self._connect(reader, host, targets[host]))
+        if source_host in self._unreachable_hosts:
+            return self.read(reader, node, control_planes)  # with the next control plane node
 
-    def _connect(self, reader: ClusterReader, host: str, pods: Endpoints) -> dict[str, str]:
-        """Return application -> "" if a connection from the host succeeds, else an error. Unknown ones are left out."""
-        words = [str(word) for endpoints in pods.values() for endpoint in endpoints for word in endpoint]
-        if not host or not words:
+        inbound = results[source_host]
+        outbound = results[node]
+        reachable_elsewhere = []
+        if _all_failed(inbound) or _all_failed(outbound):
+            by_peer.pop(source_host, None)  # a host reaches its own pods even if the network between hosts is broken
+            comparison = self._connect(reader, source_host, _merge(by_peer.values()))
+            reachable_elsewhere = [workload for workload, result in comparison.items() if result == CONNECTED]
+        return PodReach(source_host, inbound, outbound, reachable_elsewhere)
+
+    def _choose_source_host(self, node: str, control_planes: Sequence[str]) -> str:
+        with self._mutex:
+            for name in control_planes:
+                if name != node and name not in self._unreachable_hosts:
+                    return name
+        return ""
+
+    def _connect(self, reader: ClusterReader, host: str, targets: Endpoints) -> Results:
+        """Connect from `host` to each workload."""
+        if not host or not targets:
             return {}
+        args = []
+        for endpoints in targets.values():
+            for address, port in endpoints:
+                args += [address, str(port)]
         try:
-            tried = parse_connections(reader.ask(host, queries.CONNECT, *words))
+            attempts = parse_connections(reader.ask(host, queries.CONNECT, *args))
         except HostError:  # other checks decide whether hosts must respond
             with self._mutex:
-                self._silent.add(host)
+                self._unreachable_hosts.add(host)
             return {}
-        found = {}
-        for application, endpoints in pods.items():
-            errors = {f"{address} port {port}": tried.get((address, port)) for address, port in endpoints}
-            if None not in errors.values():
-                found[application] = "" if "" in errors.values() else "{}: {}".format(*next(iter(errors.items())))
-        return found
+        return _results_by_workload(targets, attempts)
+
+
+def _results_by_workload(targets: Endpoints, attempts: Mapping[tuple[str, int], str]) -> Results:
+    """Count a workload as connected if any of its endpoints is. Leave out those that the host has not fully tried."""
+    results = {}
+    for workload, endpoints in targets.items():
+        if any(endpoint not in attempts for endpoint in endpoints):
+            continue
+        if any(attempts[endpoint] == CONNECTED for endpoint in endpoints):
+            results[workload] = CONNECTED
+        else:
+            address, port = endpoints[0]
+            results[workload] = f"{address} port {port}: {attempts[address, port]}"
+    return results
 
 
 def pod_problems(node: str, facts: PodReach, before: PodReach | None) -> Iterator[str]:
     """Yield each direction in which no pod responds, although at least one workload is known to respond."""
     before = before or PodReach()
-    inbound = f"pods on {node} are unreachable from {facts.asker}: check the firewall and routes"
-    outbound = f"pods on other nodes are unreachable from {node}: check its routes"
-    for errors, earlier, text in ((facts.here, before.here, inbound), (facts.elsewhere, before.elsewhere, outbound)):
-        usual = {**dict.fromkeys(facts.answering, ""), **earlier}
-        known = [workload for workload in errors if usual.get(workload) == ""]
-        if known and all(errors.values()):
-            yield f"{text} ({known[0]}: {errors[known[0]]})"
+    if error := _unexpected_error(facts.inbound, before.inbound, facts.reachable_elsewhere):
+        yield f"pods on {node} are unreachable from {facts.source_host}: check the firewall and routes ({error})"
+    if error := _unexpected_error(facts.outbound, before.outbound, facts.reachable_elsewhere):
+        yield f"pods on other nodes are unreachable from {node}: check its routes ({error})"
 
 
-def _other_nodes(reader: ClusterReader, node: str) -> Iterator[str]:
-    return (other.name for other in reader.schedulable(NODES) if other.ready and other.name != node)
+def _unexpected_error(results: Results, baseline: Results, reachable_elsewhere: Sequence[str]) -> str | None:
+    """If all connections failed, return the error of the first workload that should have responded."""
+    if not _all_failed(results):
+        return None
+    for workload, error in results.items():
+        responded_before = baseline.get(workload) == CONNECTED
+        is_new = workload not in baseline
+        if responded_before or (is_new and workload in reachable_elsewhere):
+            return f"{workload}: {error}"
+    return None
 
 
-def _pods_elsewhere(reader: ClusterReader, node: str, asker: str) -> tuple[Endpoints, Endpoints]:
-    """Return pods of other nodes, and those of them that a comparison may ask from the host `asker`."""
-    # A host reaches its own pods, whatever the network between hosts is like.
-    found: dict[str, tuple[tuple[str, int], ...]] = {}
-    comparable: Endpoints = {}
-    names = sorted(_other_nodes(reader, node), key=lambda name: name == asker)
-    pods = ((name, _endpoints(reader.pods_on(name).pods)) for name in names)
-    for name, there in islice((found_there for found_there in pods if found_there[1]), OTHER_NODES):
-        found = {**there, **found}
-        comparable = comparable if name == asker else found
-    return found, comparable
+def _all_failed(results: Results) -> bool:
+    return bool(results) and CONNECTED not in results.values()
+
+
+def _peer_nodes(reader: ClusterReader, node: str) -> list[str]:
+    return [other.name for other in reader.schedulable(MAX_CANDIDATE_NODES) if other.ready and other.name != node]
+
+
+def _endpoints_by_peer(reader: ClusterReader, node: str, source_host: str) -> dict[str, Endpoints]:
+    """Return the endpoints on a few other nodes. `source_host` is the last choice."""
+    by_peer = {}
+    for peer in sorted(_peer_nodes(reader, node), key=lambda name: name == source_host):
+        if endpoints := _endpoints(reader.pods_on(peer).pods):
+            by_peer[peer] = endpoints
+        if len(by_peer) == MAX_PEER_NODES:
+            break
+    return by_peer
+
+
+def _merge(of_nodes: Iterable[Endpoints]) -> Endpoints:
+    """Combine the endpoints of several nodes. For a workload that runs on more than one, the first node wins."""
+    merged: Endpoints = {}
+    for endpoints in of_nodes:
+        merged = endpoints | merged
+    return merged
 
 
 def _endpoints(pods: Iterable[Pod]) -> Endpoints:
-    """Return the endpoints of one Ready pod of each workload.
-
-    DaemonSets come first: they stay when a node is drained, and other nodes have them, too.
-    """
-    found: dict[str, tuple[tuple[str, int], ...]] = {}
-    asked = [pod for pod in pods if pod.ready and pod.deleting_since is None and pod.endpoints]
-    for pod in sorted(asked, key=lambda pod: (not pod.controller or pod.controller.kind != "DaemonSet", pod.key)):
+    """Return the endpoints of one Ready pod of each workload."""
+    endpoints: Endpoints = {}
+    serving = [pod for pod in pods if pod.ready and pod.deleting_since is None and pod.endpoints]
+    for pod in sorted(serving, key=_daemon_sets_first):
         owner = pod.controller
-        application = f"{owner.kind} {pod.namespace}/{owner.name}" if owner else f"Pod {pod.key}"
-        found.setdefault(application, pod.endpoints[:MAX_ENDPOINTS])
-    return dict(islice(found.items(), MAX_APPLICATIONS))
+        workload = f"{owner.kind} {pod.namespace}/{owner.name}" if owner else f"Pod {pod.key}"
+        endpoints.setdefault(workload, pod.endpoints[:MAX_ENDPOINTS])
+    return dict(islice(endpoints.items(), MAX_WORKLOADS))
+
+
+def _daemon_sets_first(pod: Pod) -> tuple[bool, str]:
+    """Prefer DaemonSets: they stay when a node is drained, and other nodes have them too."""
+    is_daemon = pod.controller is not None and pod.controller.kind == "DaemonSet"
+    return not is_daemon, pod.key

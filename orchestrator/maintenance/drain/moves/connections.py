@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiForbidden
-from orchestrator.maintenance.drain.moves.queue import SPREAD_S
+from orchestrator.maintenance.drain.moves.queue import PROPAGATION_S
 from orchestrator.maintenance.drain_rules.moved_pods import AWAY, HASH_LABEL
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ RETRY_TIMEOUT_S = 10.0
 
 
 def quiet_s(handling: Handling, rounds: int = 1) -> float:
-    """Return how long a pod serves after it has left its Services. Several rounds take about as long as one."""
+    """Return how long a pod serves after it has left its Services. The pause is shorter with several rounds."""
     if handling.headless:
         return max(MIN_QUIET_S, DNS_S / rounds)
     return QUIET_S if rounds == 1 else MIN_QUIET_S
@@ -48,12 +48,14 @@ def leave(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str,
     changes = {HASH_LABEL: None, **dict.fromkeys(labels, AWAY)}
     if writer.relabel(pod, changes, replace(record, labels={**record.labels, **labels})) is None:
         return False
-    any(writer.note_replacement(other, pod) for other in others)
+    for other in others:
+        if writer.note_replacement(other, pod):
+            break
     return True
 
 
 def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str]) -> None:
-    """Give `pod` the labels of its Services back, so that it shuts down as the pod that it was.
+    """Give `pod` the labels of its Services back, so that it terminates with its original labels.
 
     This directly follows the eviction. In the opposite order, the pod would be a ready endpoint again for a moment, and
     kube-proxy would send it connections for up to a second after it has stopped.
@@ -63,20 +65,23 @@ def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[st
 
 def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until: float) -> None:
     """Wait until these ready pods of a namespace get connections, but not beyond `until`."""
-    if _await(reader, pods[0].namespace, lambda uids: all(pod.uid in uids for pod in pods), clock, until):
-        clock.sleep(max(0.0, min(SPREAD_S, until - clock.now())))
+    uids = {pod.uid for pod in pods}
+    has_waited = _poll_endpoints(reader, pods[0].namespace, uids.issubset, clock, until)
+    if has_waited:
+        clock.sleep(max(0.0, min(PROPAGATION_S, until - clock.now())))
 
 
 def await_disconnected(reader: KubeReader, pod: Pod, clock: Clock) -> None:
     """Wait until no EndpointSlice lists the pod."""
-    _await(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + RETRY_TIMEOUT_S)
+    _poll_endpoints(reader, pod.namespace, lambda uids: pod.uid not in uids, clock, clock.now() + RETRY_TIMEOUT_S)
 
 
-def _await(
+def _poll_endpoints(
     reader: KubeReader, namespace: str, reached: Callable[[frozenset[str]], bool], clock: Clock, until: float
 ) -> bool:
-    """Return whether there was something to wait for. A user who may not read EndpointSlices has only the pauses."""
-    ends_at, waited = min(until, clock.now() + RETRY_TIMEOUT_S), False
+    """Poll the EndpointSlices until `reached`, if the user may read them. Return whether that took any waiting."""
+    ends_at = min(until, clock.now() + RETRY_TIMEOUT_S)
+    waited = False
     try:
         while not reached(reader.connected_pods(namespace)) and clock.now() < ends_at:
             waited = True

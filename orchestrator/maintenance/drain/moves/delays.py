@@ -17,9 +17,10 @@ if TYPE_CHECKING:
 _NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
 _CANNOT_START = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
 #: A container that crashes is `Running` for a moment between its back-offs. After this many restarts, that counts too.
-_CRASH_LOOP = 2
+_CRASH_LOOP_RESTARTS = 2
 #: A running pod gets this multiple of the last startup time to become ready, and at least this many seconds.
-_SLOWER_START, _MIN_START_S = 3, 10.0
+_START_TIME_FACTOR = 3
+_MIN_START_S = 10.0
 
 
 class Delay(IntEnum):
@@ -37,6 +38,8 @@ class Delay(IntEnum):
     NOT_ADMITTED = auto()
 
 
+#: The delays in which the replacement does not exist.
+NOT_CREATED = frozenset({Delay.MISSING, Delay.QUOTA, Delay.WEBHOOK_DOWN, Delay.NOT_ADMITTED})
 #: The delays that an eviction does not fix, so that the drain keeps the working pod.
 FAILURES = {
     Delay.CRASHES: "its replacement is crashing, possibly because of a lock that the old pod holds",
@@ -47,7 +50,7 @@ FAILURES = {
 }
 #: How long a delay may last. The kubelet repeats a pull or a start after 10, 20 and 40 s. A crash gets more time,
 #: because its cause may be a database that is leaving the same node.
-_RETRY_TIMEOUT_S = {
+_WAIT_LIMITS_S = {
     Delay.NO_NODE: 15.0,
     Delay.CRASHES: 60.0,
     Delay.CANNOT_START: 30.0,
@@ -67,7 +70,7 @@ def delay_of_pod(pod: Pod) -> Delay:
         return Delay.NO_IMAGE
     if pod.waiting_reason in _CANNOT_START:
         return Delay.CANNOT_START
-    if pod.waiting_reason == "CrashLoopBackOff" or pod.restarts >= _CRASH_LOOP:
+    if pod.waiting_reason == "CrashLoopBackOff" or pod.restarts >= _CRASH_LOOP_RESTARTS:
         return Delay.CRASHES
     # While a kubelet pulls images, mounts volumes or runs init containers, it gives a reason.
     return Delay.STARTING if pod.phase == "Pending" and pod.waiting_reason else Delay.NOT_READY
@@ -84,5 +87,5 @@ def wait_limit_s(delay: Delay, handling: Handling, *, may_stop_first: bool) -> f
     if delay is Delay.NO_NODE and handling.autoscaled:
         return math.inf
     if delay is Delay.NOT_READY and may_stop_first:  # it may be waiting for the old pod's leader lease
-        return max(_MIN_START_S, _SLOWER_START * (handling.start_s or 0.0))
-    return _RETRY_TIMEOUT_S.get(delay, math.inf)
+        return max(_MIN_START_S, _START_TIME_FACTOR * (handling.start_s or 0.0))
+    return _WAIT_LIMITS_S.get(delay, math.inf)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from orchestrator.kube.causes import pods_in
 from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import MoveQueue
+from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.moved_pods import record_of_move
 
 if TYPE_CHECKING:
@@ -38,9 +38,9 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], 
     ready first. If all are ready, the one that it deletes would lose requests.
     """
     pods = moving_pods(writer, node)
-    known = [(pod, handling) for pod in pods if (handling := handlings.get(pod.key)) and handling.deployment]
-    others = [pod for namespace in {pod.namespace for pod, _ in known} for pod in pods_in(writer, namespace)]
-    moves = MoveQueue(known, others, most=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, turns={})
+    movable = [(pod, handling) for pod in pods if (handling := handlings.get(pod.key)) and handling.deployment]
+    others = pods_in_namespaces(writer, {pod.namespace for pod, _ in movable})
+    moves = MoveQueue(movable, others, max_starting=0, wait_limit_s=0.0, ends_at=0.0, now=0.0, turns={})
     replaced = {pod.uid for pod in moves.replaced(math.inf)}
     evicted = set()
     for pod in pods:
@@ -55,12 +55,13 @@ def give_back(writer: KubeWriter, node: str, handlings: Mapping[str, Handling], 
 
 def _evict(writer: KubeWriter, pod: Pod, handling: Handling, others: Sequence[Pod], run: StepContext) -> bool:
     """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
-    labels, record = handling.service_labels, record_of_move(pod, 0, run.run, run.clock.wall())
+    labels = handling.service_labels
+    record = record_of_move(pod, 0, run.run, run.clock.wall())
     if labels:
         if not connections.leave(writer, pod, record, labels, others):
             return True
         connections.await_disconnected(writer, pod, run.clock)
-    # Also for the disruption controller, which has to count before the next pod goes.
+    # The pause also lets the disruption controller update the PDB before the next eviction.
     run.clock.sleep(connections.quiet_s(handling) if labels else connections.MIN_QUIET_S)
     run.guard()
     evicted = writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()

@@ -8,18 +8,24 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiError, OrchestratorError, describe_error
-from orchestrator.kube.admission import is_refusal
-from orchestrator.kube.causes import pods_in
+from orchestrator.kube.admission import Refusal, is_refusal
 from orchestrator.kube.protocols import Denied, Evicted, Gone
-from orchestrator.maintenance.drain.eviction_queue import State
-from orchestrator.maintenance.drain.explanations import unready
-from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay
+from orchestrator.maintenance.drain.context import DrainContext
+from orchestrator.maintenance.drain.events import (
+    Kept,
+    Notify,
+    Released,
+)
+from orchestrator.maintenance.drain.eviction_queue import QueueView, State
+from orchestrator.maintenance.drain.explanations import describe_unready
+from orchestrator.maintenance.drain.kept_pods import FailedMove
+from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
-from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey
+from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey, workload_key
+from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
-    deployment_of,
     lost_service_labels,
     record_of_move,
     workload_of,
@@ -29,14 +35,8 @@ from orchestrator.text import names
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from orchestrator.engine.actions import StepContext
-    from orchestrator.engine.parallel import Workers
-    from orchestrator.kube.model import Pod, PodChange
-    from orchestrator.kube.protocols import EvictionAnswer, KubeWriter
-    from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
-    from orchestrator.maintenance.drain.shared_state import SharedState
-    from orchestrator.maintenance.drain_rules.handling import Handling
-    from orchestrator.maintenance.drain_rules.params import DrainParams
+    from orchestrator.kube.model import Deployment, Pod, PodChange
+    from orchestrator.kube.protocols import EvictionAnswer
 
 #: How long a ReplicaSet and the disruption controller take to react to a change of pods.
 SETTLED_S = 2.0
@@ -49,75 +49,52 @@ MOVES = "starting replacements before eviction"
 class Mover:
     """The pods of one node whose labels change before their eviction."""
 
-    def __init__(
-        self,
-        writer: KubeWriter,
-        run: StepContext,
-        workers: Workers,  # send the requests
-        evictions: EvictionQueue,
-        pods: Mapping[str, tuple[Pod, Handling]],  # by UID
-        *,
-        answered: Callable[[Pod, EvictionAnswer], None],  # gets the answer for a pod that may not be evicted yet
-        ends_at: float,  # when no pod waits for its replacement or its connections any more
-        shared: SharedState,
-    ) -> None:
-        params: DrainParams = run.step.params
-        self._writer = writer
-        self._run = run
-        self._workers = workers
+    def __init__(self, drain: DrainContext, evictions: QueueView, notify: Notify) -> None:
+        pods = drain.pods_to_relabel
+        self._drain = drain
         self._evictions = evictions
-        self._handlings = {uid: handling for uid, (_, handling) in pods.items()}
-        self._records = {uid: record_of_move(pod, 0, "", 0.0) for uid, (pod, _) in pods.items() if pod.move}
-        self._read_at: dict[WorkloadKey, float] = {}
+        self._notify = notify
+        self._uids = {pod.uid for pod in pods}
+        #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
+        self._records = {pod.uid: record_of_move(pod, serving=0, run="", now=0.0) for pod in pods if pod.move}
+        self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
         self._warned: set[str] = set()  # namespaces
         self._relabeling = 0  # requests in progress that change labels outside of an eviction
         self._moving: set[str] = set()  # UIDs of the pods that serve without their ReplicaSets
-        self._moves = MoveQueue(
-            pods.values(),
-            [pod for namespace in {pod.namespace for pod, _ in pods.values()} for pod in pods_in(writer, namespace)],
-            most=params.parallel,
-            wait_limit_s=params.replacement_timeout_s,
-            ends_at=ends_at,
-            fails_at=math.inf if run.deadline is None else run.deadline - READ_S,
-            now=run.clock.now(),
-            turns=shared.turns,
-        )
-        self.disconnector = Disconnector(
-            writer, run, workers, evictions, self._moves, self._handlings, answered=answered, ends_at=ends_at
-        )
-        self._shared = shared
-        self._kept = shared.kept[run.step.node]
-        for pod, _ in pods.values():
+        self._moves = _create_queue(drain)
+        self.disconnector = Disconnector(drain, evictions, self._moves, notify)
+        for pod in pods:
             if pod.move and not lost_service_labels(pod):
                 self._report_moving(pod)
 
     @property
-    def begun(self) -> bool:
+    def has_relabeled(self) -> bool:
         """Whether a pod has left its ReplicaSet, and may still be there."""
-        return bool(self._records) or self.disconnector.begun
+        return bool(self._records) or self.disconnector.has_relabeled
 
     @property
-    def relabeling(self) -> bool:
+    def is_relabeling(self) -> bool:
         """Whether a change of labels is in progress."""
         return self._relabeling > 0
 
-    def _relabel(self, pod: Pod, request: Callable[[], Callable[[], None]]) -> None:
-        """Run a request in a worker, and count it until the loop has its result or its error."""
+    def _relabel(self, pod: Pod, request: Callable[[], Callable[[], None] | None]) -> None:
+        """Run a request in a worker, and count it until the loop has run the callback that it returns."""
 
         def counted() -> Callable[[], None]:
             try:
-                then = request()
+                callback = request()
             except OrchestratorError as err:
-                then = partial(_raise, err)
+                callback = partial(_raise, err)
 
             def finish() -> None:
                 self._relabeling -= 1
-                then()
+                if callback:
+                    callback()
 
             return finish
 
         self._relabeling += 1
-        self._workers.submit(pod.key, counted)
+        self._drain.workers.submit(pod.key, counted)
 
     def close(self) -> None:
         """Let the drains of other nodes work on the same Deployments."""
@@ -128,15 +105,15 @@ class Mover:
         for pod in self._moves.replaced(now):
             self.disconnector.expect(pod)
             self._report_moved(pod, replaced=True)
-            self._evictions.let_go(pod.uid, now, waits=False)
-        for late in self._moves.overdue(now):
-            self._give_up(late)
+            self._notify(Released(pod, has_waited=True))
+        for overdue in self._moves.overdue(now):
+            self._give_up(overdue)
         self._evict_as_usual(self._moves.out_of_time(now))
         for pod in self._moves.next_moves(now):
             self._leave_replica_set(pod)
-        for pod in self._moves.next_leavers(now):
+        for pod in self._moves.next_disconnects(now):
             self.disconnector.expect(pod)
-            self._evictions.let_go(pod.uid, now)
+            self._notify(Released(pod))
         self._read_deployments(now)
 
     def next_at(self, now: float) -> float | None:
@@ -149,24 +126,28 @@ class Mover:
         if self._moves.pod_changed(change, now):
             self._report_moved(pod)
             self.disconnector.skip(pod)
-            self._evictions.let_go(pod.uid, now)
-            if pod.deleting_since is not None and self.disconnector.is_out(pod):  # by somebody else, or by a request
-                self._relabel(pod, partial(self.disconnector.restore_then, pod, lambda: None))
-        if self._handlings:
-            self._evictions.new_pods[State.MOVING] = self._moves.starting()
+            self._notify(Released(pod))
+            if pod.deleting_since is not None and self.disconnector.is_disconnected(
+                pod
+            ):  # by somebody else, or by a request
+                self._relabel(pod, partial(self.disconnector.restore, pod))
+
+    def starting_replacements(self) -> tuple[Pod, ...]:
+        """Return the replacements that moving pods wait for."""
+        return self._moves.starting()
 
     def _leave_replica_set(self, pod: Pod) -> None:
-        record = record_of_move(pod, self._moves.serving(pod), self._run.run, self._run.clock.wall())
-        self._run.guard()
-        self._run.emit("pod.moving", level="debug", pod=pod.key, deployment=workload_of(pod))
+        record = record_of_move(pod, self._moves.serving(pod), self._drain.run.run, self._drain.run.clock.wall())
+        self._drain.run.guard()
+        self._drain.run.emit("pod.moving", level="debug", pod=pod.key, deployment=workload_of(pod))
         self._report_moving(pod)
         self._records[pod.uid] = record  # the request may take effect even if it fails
 
         def leave() -> Callable[[], None]:
             try:
-                stored = self._writer.relabel(pod, {HASH_LABEL: None}, record)
+                stored = self._drain.writer.relabel(pod, {HASH_LABEL: None}, record)
             except ApiError as err:
-                if not is_refusal(err) or self._handlings[pod.uid].required:
+                if not is_refusal(err) or self._drain.handling(pod).required:
                     raise
                 why = describe_error(err)
                 return lambda: self._refused(pod, why)
@@ -176,108 +157,126 @@ class Mover:
 
     def _left_replica_set(self, pod: Pod | None) -> None:
         if pod:  # otherwise, the watch reports that it is gone
-            self._moves.left_replica_set(pod, self._run.clock.now())
+            self._moves.left_replica_set(pod, self._drain.run.clock.now())
 
     def _refused(self, pod: Pod, why: str) -> None:
         """Evict a pod that may not move, and the others of its Deployment. Other workloads still move."""
         if pod.namespace not in self._warned:
             self._warned.add(pod.namespace)
-            self._run.emit("drain.degraded", level="warning", what=MOVES, why=why)
+            self._drain.warn_without(MOVES, why)
         del self._records[pod.uid]
         self._report_moved(pod)
         self._evict_as_usual((pod, *self._moves.abandon(pod)))
 
     def _evict_as_usual(self, pods: Iterable[Pod]) -> None:
         for pod in pods:
-            self._evictions.let_go(pod.uid, self._run.clock.now())
+            self._notify(Released(pod))
 
     def _report_moving(self, pod: Pod) -> None:
         self._moving.add(pod.uid)
-        self._run.emit("availability.moving", pod=pod.key, deployment=workload_of(pod))
+        self._drain.run.emit("availability.moving", pod=pod.key, deployment=workload_of(pod))
 
     def _report_moved(self, pod: Pod, *, replaced: bool = False) -> None:
         """Report the end of a move, once. Until then, the report of the run counts the pod as available."""
         if pod.uid in self._moving:
             self._moving.remove(pod.uid)
-            self._run.emit("availability.moved", pod=pod.key, replaced=replaced)
+            self._drain.run.emit("availability.moved", pod=pod.key, replaced=replaced)
 
     def _read_deployments(self, now: float) -> None:
         """Read the Deployments of the moving pods again, with one request for each namespace."""
-        due: dict[str, dict[str, str]] = defaultdict(dict)
-        blocked = {(pod.namespace, deployment_of(pod)): "" for pod in self._awaiting_eviction()}
-        for key, replica_set in (blocked | dict(self._moves.replacing())).items():
-            if self._read_at.setdefault(key, now + READ_S) <= now:
-                self._read_at[key] = math.inf
-                due[key[0]][key[1]] = replica_set
+        deployments: dict[WorkloadKey, str | None] = {workload_key(pod): None for pod in self._awaiting_eviction()}
+        deployments.update(self._moves.replacing())
+        due: dict[str, dict[str, str | None]] = defaultdict(dict)
+        for (namespace, name), replica_set in deployments.items():
+            read_at = self._read_at.setdefault((namespace, name), now + READ_S)
+            if read_at <= now:
+                self._read_at[namespace, name] = math.inf
+                due[namespace][name] = replica_set
         for namespace, replica_sets in due.items():
-            self._workers.submit("look", partial(self._read_namespace, namespace, replica_sets))
+            self._drain.workers.submit("read", partial(self._read_namespace, namespace, replica_sets))
 
     def _awaiting_eviction(self) -> list[Pod]:
         """Return the pods outside their ReplicaSets that only wait for their eviction, such as for a PDB."""
-        if not self.begun:
+        if not self.has_relabeled:
             return []
-        return [pod for pod in self._evictions.pods_in(State.WAITING) if pod.move and pod.uid in self._handlings]
+        return [pod for pod in self._evictions.pods_in(State.WAITING) if pod.move and pod.uid in self._uids]
 
-    def _read_namespace(self, namespace: str, replica_sets: Mapping[str, str]) -> Callable[[], None]:
-        deployments = {each.name: each for each in self._writer.deployments(namespace)}
-        refusals = {name: self._writer.creation_failure(namespace, own) for name, own in replica_sets.items() if own}
+    def _read_namespace(self, namespace: str, replica_sets: Mapping[str, str | None]) -> Callable[[], None]:
+        """Read Deployments in a worker. `replica_sets` maps each to its ReplicaSet if that has created no pod."""
+        deployments = {each.name: each for each in self._drain.writer.deployments(namespace)}
+        refusals = {}
+        for name, replica_set in replica_sets.items():
+            if replica_set is not None:
+                refusals[name] = self._drain.writer.creation_failure(namespace, replica_set)
 
         def update() -> None:
-            now = self._run.clock.now()
             for name in replica_sets:
-                self._read_at[namespace, name] = now + READ_S
-                stopped = self._moves.deployment_read((namespace, name), deployments.get(name), refusals.get(name), now)
-                # A ReplicaSet that wants no pods deletes them despite their PDB, which would block an eviction.
-                is_scaled_to_zero = name in deployments and deployments[name].replicas == 0
-                if is_scaled_to_zero:
-                    stopped += tuple(p for p in self._awaiting_eviction() if workload_of(p) == f"{namespace}/{name}")
-                for pod in stopped:
-                    if is_scaled_to_zero:
-                        self.disconnector.skip(pod)
-                        self._return(pod)
-                    else:
-                        self._stop_moving(pod)
+                self._deployment_read((namespace, name), deployments.get(name), refusals.get(name))
 
         return update
 
-    def _give_up(self, late: Overdue) -> None:
+    def _deployment_read(self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None) -> None:
+        now = self._drain.run.clock.now()
+        self._read_at[key] = now + READ_S
+        stopped = self._moves.deployment_read(key, deployment, refusal, now)
+        if deployment is not None and deployment.replicas == 0:
+            # A ReplicaSet that wants no pods deletes them despite their PDB, which would block an eviction.
+            blocked = [pod for pod in self._awaiting_eviction() if workload_key(pod) == key]
+            for pod in (*stopped, *blocked):
+                self.disconnector.skip(pod)
+                self._return_to_replica_set(pod)
+        else:
+            for pod in stopped:
+                self._stop_moving(pod)
+
+    def _give_up(self, overdue: Overdue) -> None:
         """Keep the working pods of a Deployment whose replacement fails; evict them in all other cases."""
-        name = f"{late.deployment.namespace}/{late.deployment.name}"
-        says = next((pod.waiting_why for pod in late.new), late.refusal.message if late.refusal else "")
-        dependencies = self._stranded_dependencies(late)
-        keep = late.keep and not dependencies
+        name = f"{overdue.deployment.namespace}/{overdue.deployment.name}"
+        dependencies = self._stranded_dependencies(overdue)
+        keep = overdue.keep and not dependencies
         if dependencies:
             why = f"it is crashing, and may need what is down until the uncordon: {names(dependencies)}"
-            self._run.emit("drain.degraded", level="warning", what=f"a Ready new pod of Deployment {name}", why=why)
+            self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
         elif keep:
-            why = f"{FAILURES[late.delay]}: {says}"
-            self._kept.failed[name] = [pod.key for pod in late.pods if self._handlings[pod.uid].moves_first], why
-            self._run.emit("drain.degraded", level="warning", what=f"evicting {name}", why=why)
-        elif late.new or late.delay is not Delay.STARTING:  # otherwise the replacement is ready, and time is up
-            why = unready(late.new, self._run.clock.wall()) or says or "no new pod was created"
-            self._run.emit("drain.degraded", level="warning", what=f"a Ready new pod of Deployment {name}", why=why)
-        for pod in late.pods:
-            if not self._handlings[pod.uid].moves_first:  # it has only waited for its turn
+            why = f"{FAILURES[overdue.delay]}: {overdue.message}"
+            working = [pod.key for pod in overdue.pods if self._drain.handling(pod).moves_first]
+            self._drain.kept.failed[name] = FailedMove(working, why)
+            self._drain.warn_without(f"evicting {name}", why)
+        elif overdue.new or overdue.delay is not Delay.STARTING:  # otherwise the replacement is ready, and time is up
+            why = (
+                describe_unready(overdue.new, self._drain.run.clock.wall())
+                or overdue.message
+                or "no new pod was created"
+            )
+            self._drain.warn_without(f"a Ready new pod of Deployment {name}", why)
+        for pod in overdue.pods:
+            if not self._drain.handling(pod).moves_first:  # it has only waited for its turn
                 self._evict_as_usual([pod])
             elif keep:
-                self._evictions.keep(pod.uid)  # `give_back` follows at the end of the drain
-            elif late.delay >= Delay.MISSING:
-                self._return(pod)
+                self._notify(Kept(pod))  # `give_back` follows at the end of the drain
+            elif overdue.delay in NOT_CREATED:
+                self._return_to_replica_set(pod)
             else:
                 self._stop_moving(pod)
 
-    def _stranded_dependencies(self, late: Overdue) -> list[str]:
+    def _stranded_dependencies(self, overdue: Overdue) -> list[str]:
         """Return the workloads that the run has taken down in the namespace of a crashing replacement.
 
         They only return after the drain, so it has to finish. Return none if it cannot finish anyway.
         """
-        pod = late.pods[0]
-        if late.delay is not Delay.CRASHES or self._handlings[pod.uid].required or self._shared.has_failed_move:
+        pod = overdue.pods[0]
+        if (
+            overdue.delay is not Delay.CRASHES
+            or self._drain.handling(pod).required
+            or self._drain.shared.has_failed_move
+        ):
             return []
-        stranded = stranded_workloads(self._writer, self._run.history())
+        stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
         neighbors = [name for name in stranded if name.startswith(f"{pod.namespace}/")]
-        budgets = self._writer.budgets() if neighbors and not self._run.step.params.disable_eviction else ()
-        is_blocked = any(each.covers(pod) and each.healthy - len(late.pods) < each.needed for each in budgets)
+        if not neighbors or self._drain.params.disable_eviction:
+            return neighbors
+        budgets = self._drain.writer.budgets()
+        is_blocked = any(each.covers(pod) and each.healthy - len(overdue.pods) < each.needed for each in budgets)
         return [] if is_blocked else neighbors
 
     def _stop_moving(self, pod: Pod) -> None:
@@ -285,9 +284,9 @@ class Mover:
         self._report_moved(pod)
         if lost_service_labels(pod):
             self.disconnector.expect(pod)  # a killed run has changed its Service labels, which have to be restored
-        self._evictions.let_go(pod.uid, self._run.clock.now(), waits=False)
+        self._notify(Released(pod, has_waited=True))
 
-    def _return(self, pod: Pod) -> None:
+    def _return_to_replica_set(self, pod: Pod) -> None:
         """Give a pod without a replacement back to its ReplicaSet, and evict it like any other.
 
         Source: `pkg/controller/disruption`: a PDB whose pods have no controller may allow no eviction.
@@ -296,25 +295,40 @@ class Mover:
         self._report_moved(pod)
 
         def give_back() -> Callable[[], None]:
-            if record and self._writer.relabel(pod, record.labels, None):
-                self._run.clock.sleep(SETTLED_S)
+            if record and self._drain.writer.relabel(pod, record.labels, None):
+                self._drain.run.clock.sleep(SETTLED_S)
             return lambda: self._evict_as_usual([pod])
 
-        self._run.guard()
+        self._drain.run.guard()
         self._relabel(pod, give_back)
 
     def answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
         """Record the API server's answer to an eviction."""
-        if pod.uid not in self._handlings:
+        if pod.uid not in self._uids:
             return
         if isinstance(answer, Evicted | Gone):
             self._moves.finish(pod, now)
         elif isinstance(answer, Denied):  # it keeps its share of `maxSurge`, so the others cannot move
             for other in self._moves.abandon(pod):
-                if self._handlings[other.uid].required:
-                    self._evictions.keep(other.uid)
+                if self._drain.handling(other).required:
+                    self._notify(Kept(other))
                 else:
-                    self._evictions.let_go(other.uid, now)
+                    self._notify(Released(other))
+
+
+def _create_queue(drain: DrainContext) -> MoveQueue:
+    pods = drain.pods_to_relabel
+    deadline = math.inf if drain.run.deadline is None else drain.run.deadline
+    return MoveQueue(
+        [(pod, drain.handling(pod)) for pod in pods],
+        pods_in_namespaces(drain.writer, {pod.namespace for pod in pods}),
+        max_starting=drain.params.parallel,
+        wait_limit_s=drain.params.replacement_timeout_s,
+        ends_at=drain.waits_end_at,
+        fails_at=deadline - READ_S,
+        now=drain.run.clock.now(),
+        turns=drain.shared.turns,
+    )
 
 
 def _raise(err: OrchestratorError) -> None:

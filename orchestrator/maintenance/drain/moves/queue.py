@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import FAILURES, Delay, delay_of, wait_limit_s
+from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, Delay, delay_of, wait_limit_s
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.drain_rules.handling import Handling
 
 #: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
-SPREAD_S = 1.0
+PROPAGATION_S = 1.0
 
 WorkloadKey = tuple[str, str]  # the namespace and the name of a Deployment
 
@@ -33,13 +33,13 @@ class MoveState(StrEnum):
     """The progress of one pod."""
 
     WAITING = "waiting"  # in its ReplicaSet
-    ASKED = "asked"  # the request to leave its ReplicaSet is in progress
+    DETACHING = "detaching"  # the request to leave its ReplicaSet is in progress
     REPLACING = "replacing"  # serves until a new pod does
-    GOING = "going"  # may leave its Services, and be evicted
-    OVER = "over"  # terminating, or left to an ordinary eviction
+    EVICTABLE = "evictable"  # may leave its Services, and be evicted
+    DONE = "done"  # terminating, or left to an ordinary eviction
 
 
-_UNDER_WAY = (MoveState.ASKED, MoveState.REPLACING, MoveState.GOING)
+_IN_PROGRESS = (MoveState.DETACHING, MoveState.REPLACING, MoveState.EVICTABLE)
 
 
 @dataclass(slots=True, eq=False)
@@ -59,7 +59,7 @@ class _Workload:
     ready_at: dict[str, float] = field(default_factory=dict)  # UID -> when one of these was first seen ready
     unready_before: frozenset[str] = frozenset()  # these are not replacements
     serving: int = 0  # how many pods served when the moves began
-    progress_at: float = -math.inf
+    progress_at: float = -math.inf  # when a move last began, or a replacement became ready
     refusal: Refusal | None = None  # why its ReplicaSet cannot create pods
     delay: Delay = Delay.STARTING
     delayed_since: float = -math.inf
@@ -76,25 +76,30 @@ class _Workload:
     @property
     def settle_s(self) -> float:
         """How long a new pod has to be ready before it counts."""
-        return max(SPREAD_S, self.deployment.min_ready_s)
+        return max(PROPAGATION_S, self.deployment.min_ready_s)
 
     @property
     def starting(self) -> tuple[Pod, ...]:
         """The replacements that are not ready."""
         return tuple(pod for uid, pod in self.pods.items() if not pod.ready and uid not in self.unready_before)
 
-    def having(self, *states: MoveState) -> list[_Move]:
+    @property
+    def awaiting_replacement(self) -> int:
+        """How many of its pods wait for a replacement."""
+        return len(self.moves_in(MoveState.DETACHING, MoveState.REPLACING))
+
+    def moves_in(self, *states: MoveState) -> list[_Move]:
         return [move for move in self.moves.values() if move.state in states]
 
-    def spare(self, now: float) -> int:
+    def replaced_count(self, now: float) -> int:
         """Return how many moving pods have a replacement that gets connections from every node."""
         settled = sum(now - at >= self.settle_s for at in self.ready_at.values())
-        return settled + len(self.having(MoveState.ASKED, MoveState.REPLACING)) - self.serving
+        return settled + self.awaiting_replacement - self.serving
 
-    def see(self, pod: Pod, now: float, *, gone: bool = False) -> None:
+    def record_pod(self, pod: Pod, now: float, *, gone: bool = False) -> None:
         """Record the state of one of its pods."""
         move = self.moves.get(pod.uid)
-        released = pod.move is not None or (move is not None and move.state in _UNDER_WAY)
+        released = pod.move is not None or (move is not None and move.state in _IN_PROGRESS)
         if gone or released or pod.finished or pod.deleting_since is not None:
             self.pods.pop(pod.uid, None)
             self.ready_at.pop(pod.uid, None)
@@ -103,13 +108,15 @@ class _Workload:
         if not pod.ready:
             self.ready_at.pop(pod.uid, None)
         elif pod.uid not in self.ready_at:
-            self.ready_at[pod.uid], self.progress_at = now, max(now, self.progress_at)
+            self.ready_at[pod.uid] = now
+            self.progress_at = max(now, self.progress_at)
 
     def diagnose(self, now: float) -> None:
         """Find out why the replacements are late, and since when."""
-        delay = Delay.STARTING if self.spare(math.inf) > 0 else delay_of(self.starting, self.refusal)
+        delay = Delay.STARTING if self.replaced_count(math.inf) > 0 else delay_of(self.starting, self.refusal)
         if delay is not self.delay:
-            self.delay, self.delayed_since = delay, now
+            self.delay = delay
+            self.delayed_since = now
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +130,13 @@ class Overdue:
     refusal: Refusal | None  # why there are none
     keep: bool  # the old pods must not be evicted
 
+    @property
+    def message(self) -> str:
+        """What Kubernetes reports about the replacement."""
+        if self.new:
+            return self.new[0].waiting_why
+        return self.refusal.message if self.refusal else ""
+
 
 class MoveQueue:
     """The moves of one node. `now` is always on the same clock."""
@@ -132,14 +146,14 @@ class MoveQueue:
         pods: Iterable[tuple[Pod, Handling]],  # the pods whose labels change
         others: Iterable[Pod],  # all pods of their namespaces
         *,
-        most: int,  # how many pods may start concurrently, of all Deployments together
+        max_starting: int,  # how many pods may start concurrently, of all Deployments together
         wait_limit_s: float,  # how long a Deployment waits for its next replacement at most
         ends_at: float,  # when all stop waiting, to leave time for the evictions
         fails_at: float = math.inf,  # the same for pods that would be kept, and so need no such time
         now: float,
         turns: MutableMapping[WorkloadKey, object],  # shared by concurrent drains: which one works on a Deployment
     ) -> None:
-        self._most = most
+        self._max_starting = max_starting
         self._wait_limit_s = wait_limit_s
         self._ends_at = ends_at
         self._fails_at = fails_at
@@ -148,17 +162,18 @@ class MoveQueue:
         self._workloads: dict[WorkloadKey, _Workload] = {}
         for pod, handling in pods:
             assert handling.deployment is not None  # noqa: S101  no other pod has its labels changed
-            workload = self._workloads.setdefault(_key(pod), _Workload(handling.deployment))
+            workload = self._workloads.setdefault(workload_key(pod), _Workload(handling.deployment))
             self._by_uid[pod.uid] = workload
             workload.moves[pod.uid] = _Move(pod, handling, MoveState.REPLACING if pod.move else MoveState.WAITING)
         members = defaultdict(list)
         for pod in others:
-            members[_key(pod)].append(pod)
+            members[workload_key(pod)].append(pod)
         for key, workload in self._workloads.items():
             for pod in members[key]:
-                workload.see(pod, -math.inf)
+                workload.record_pod(pod, -math.inf)
             # An earlier run has recorded how many pods served.
-            workload.serving = max((m.pod.move.serving for m in workload.moves.values() if m.pod.move), default=0)
+            records = [move.pod.move for move in workload.moves.values() if move.pod.move]
+            workload.serving = max((record.serving for record in records), default=0)
             workload.progress_at = workload.delayed_since = now
             workload.diagnose(now)
 
@@ -166,40 +181,40 @@ class MoveQueue:
 
     def next_moves(self, now: float) -> Iterator[Pod]:
         """Yield the pods that leave their ReplicaSets now."""
-        room = self._most - sum(len(w.having(MoveState.ASKED, MoveState.REPLACING)) for w in self._workloads.values())
+        free_slots = self._max_starting - sum(workload.awaiting_replacement for workload in self._workloads.values())
         for workload in self._workloads.values():
-            waiting = [move for move in workload.having(MoveState.WAITING) if move.handling.moves_first]
+            waiting = [move for move in workload.moves_in(MoveState.WAITING) if move.handling.moves_first]
             in_time = [move for move in waiting if now < self._ends_at or move.handling.required]
-            for move in self._take_turns(workload, in_time[: max(0, room)]):
-                room -= 1
-                move.state = MoveState.ASKED
-                workload.see(move.pod, now)
+            for move in self._take_turns(workload, in_time[: max(0, free_slots)]):
+                free_slots -= 1
+                move.state = MoveState.DETACHING
+                workload.record_pod(move.pod, now)
                 yield move.pod
 
     def replaced(self, now: float) -> Iterator[Pod]:
         """Yield the moving pods that may be evicted, because as many others serve as before."""
         for workload in self._workloads.values():
-            for move in workload.having(MoveState.REPLACING)[: max(0, workload.spare(now))]:
-                move.state = MoveState.GOING
+            for move in workload.moves_in(MoveState.REPLACING)[: max(0, workload.replaced_count(now))]:
+                move.state = MoveState.EVICTABLE
                 workload.diagnose(now)
                 yield move.pod
 
-    def next_leavers(self, now: float) -> Iterator[Pod]:
+    def next_disconnects(self, now: float) -> Iterator[Pod]:
         """Yield the pods that need no replacement first, and whose turn it is to leave their Services."""
         for workload in self._workloads.values():
-            waiting = [move for move in workload.having(MoveState.WAITING) if not move.handling.moves_first]
+            waiting = [move for move in workload.moves_in(MoveState.WAITING) if not move.handling.moves_first]
             for move in self._take_turns(workload, waiting):
-                move.state = MoveState.GOING
-                workload.see(move.pod, now)
+                move.state = MoveState.EVICTABLE
+                workload.record_pod(move.pod, now)
                 yield move.pod
 
     def _take_turns(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
         """Return those that fit into `maxSurge`. None do while the drain of another node works on the Deployment."""
-        under_way = workload.having(*_UNDER_WAY)
-        due = waiting[: max(0, workload.surge - len(under_way))]
+        in_progress = workload.moves_in(*_IN_PROGRESS)
+        due = waiting[: max(0, workload.surge - len(in_progress))]
         if not due or self._turns.setdefault(workload.key, self) is not self:
             return []
-        if not under_way:
+        if not in_progress:
             workload.serving = len(workload.ready_at)
             workload.unready_before = frozenset(uid for uid, pod in workload.pods.items() if not pod.ready)
         return due
@@ -208,36 +223,39 @@ class MoveQueue:
         """Yield the Deployments that have waited too long for their replacements."""
         for workload in self._workloads.values():
             if now >= self._gives_up_at(workload):
-                handling = workload.having(MoveState.REPLACING)[0].handling
+                handling = workload.moves_in(MoveState.REPLACING)[0].handling
                 keep = handling.required or (workload.delay in FAILURES and not handling.despite)
                 pods = self._end(workload, MoveState.WAITING, MoveState.REPLACING)
                 yield Overdue(workload.deployment, pods, workload.delay, workload.starting, workload.refusal, keep)
 
     def out_of_time(self, now: float) -> Iterator[Pod]:
         """Yield the pods whose turn has not come in time. They are evicted as usual."""
-        for workload in self._workloads.values() if now >= self._ends_at else ():
-            for move in workload.having(MoveState.WAITING):
+        if now < self._ends_at:
+            return
+        for workload in self._workloads.values():
+            for move in workload.moves_in(MoveState.WAITING):
                 if not move.handling.required:
-                    move.state = MoveState.OVER
+                    move.state = MoveState.DONE
                     yield move.pod
 
     def next_at(self, now: float) -> float | None:
         """Return when something is due without any further event; None if nothing is waited for."""
         times = []
         for workload in self._workloads.values():
-            if workload.having(MoveState.REPLACING):
+            if workload.moves_in(MoveState.REPLACING):
                 times += [at + workload.settle_s for at in workload.ready_at.values()]
                 times.append(max(self._gives_up_at(workload), math.nextafter(now, math.inf)))
-            if workload.having(MoveState.WAITING):
+            if workload.moves_in(MoveState.WAITING):
                 times.append(self._ends_at)
         return min((at for at in times if now < at < math.inf), default=None)
 
     def _gives_up_at(self, workload: _Workload) -> float:
         """Return when a Deployment stops waiting for its next replacement."""
-        replacing = workload.having(MoveState.REPLACING)
+        replacing = workload.moves_in(MoveState.REPLACING)
         if not replacing:
             return math.inf
-        handling, may_stop_first = replacing[0].handling, workload.deployment.max_unavailable >= workload.serving
+        handling = replacing[0].handling
+        may_stop_first = workload.deployment.max_unavailable >= workload.serving
         by_cause = workload.delayed_since + wait_limit_s(workload.delay, handling, may_stop_first=may_stop_first)
         if handling.required:
             return by_cause if workload.delay in FAILURES else math.inf
@@ -250,8 +268,9 @@ class MoveQueue:
         """Record that `pod` has left its ReplicaSet."""
         workload = self._by_uid[pod.uid]
         move = workload.moves[pod.uid]
-        if move.state is MoveState.ASKED:
-            move.pod, move.state = pod, MoveState.REPLACING
+        if move.state is MoveState.DETACHING:
+            move.pod = pod
+            move.state = MoveState.REPLACING
             workload.progress_at = workload.delayed_since = now
             workload.diagnose(now)
 
@@ -261,7 +280,7 @@ class MoveQueue:
         Source: `pkg/controller/controller_utils.go`, FilterActivePods: a Deployment does not count terminating pods.
         """
         workload = self._by_uid[pod.uid]
-        workload.moves[pod.uid].state = MoveState.OVER
+        workload.moves[pod.uid].state = MoveState.DONE
         self._yield_turn(workload)
         for other in self._workloads.values():
             if other.delay is Delay.QUOTA and other.deployment.namespace == pod.namespace:
@@ -270,22 +289,23 @@ class MoveQueue:
     def abandon(self, refused: Pod) -> tuple[Pod, ...]:
         """Record that a change of this pod is refused. Return the pods of its Deployment that have not begun."""
         workload = self._by_uid[refused.uid]
-        workload.moves[refused.uid].state = MoveState.OVER
-        workload.see(refused, -math.inf)
+        workload.moves[refused.uid].state = MoveState.DONE
+        workload.record_pod(refused, -math.inf)
         return self._end(workload, MoveState.WAITING)
 
     def pod_changed(self, change: PodChange, now: float) -> bool:
         """Record a change of any pod. Return True if one of this queue's pods does not serve any more."""
         pod = change.pod
-        workload = self._by_uid.get(pod.uid) or self._workloads.get(_key(pod))
+        workload = self._by_uid.get(pod.uid) or self._workloads.get(workload_key(pod))
         if workload is None:
             return False
-        ends = change.gone or pod.finished or pod.deleting_since is not None
+        is_terminating = change.gone or pod.finished or pod.deleting_since is not None
         # A pod that is only unready may recover, which matters if its replacement does not.
-        stopped = pod.uid in workload.moves and (ends or not (pod.ready or workload.delay in FAILURES))
+        is_worth_keeping = pod.ready or workload.delay in FAILURES
+        stopped = pod.uid in workload.moves and (is_terminating or not is_worth_keeping)
         if stopped:
             self.finish(pod, now)
-        workload.see(pod, now, gone=change.gone)
+        workload.record_pod(pod, now, gone=change.gone)
         workload.diagnose(now)
         return stopped
 
@@ -296,7 +316,8 @@ class MoveQueue:
         workload = self._workloads[key]
         if deployment is None or deployment.max_surge < 1 or deployment.replicas == 0:
             return self._end(workload, MoveState.WAITING, MoveState.REPLACING)
-        workload.deployment, workload.refusal = deployment, refusal
+        workload.deployment = deployment
+        workload.refusal = refusal
         workload.serving = min(workload.serving, deployment.replicas)
         workload.diagnose(now)
         return ()
@@ -304,26 +325,27 @@ class MoveQueue:
     def close(self) -> None:
         """Let the drains of other nodes work on all Deployments of this one."""
         for workload in self._workloads.values():
-            self._end(workload, *_UNDER_WAY)
+            self._end(workload, *_IN_PROGRESS)
 
     def _end(self, workload: _Workload, *states: MoveState) -> tuple[Pod, ...]:
-        ended = workload.having(*states)
+        ended = workload.moves_in(*states)
         for move in ended:
-            move.state = MoveState.OVER
+            move.state = MoveState.DONE
         self._yield_turn(workload)
         return tuple(move.pod for move in ended)
 
     def _yield_turn(self, workload: _Workload) -> None:
-        if not workload.having(*_UNDER_WAY) and self._turns.get(workload.key) is self:
+        if not workload.moves_in(*_IN_PROGRESS) and self._turns.get(workload.key) is self:
             del self._turns[workload.key]
 
     # ---- questions ---------------------------------------------------------------------------------------------------
 
-    def replacing(self) -> Iterator[tuple[WorkloadKey, str]]:
+    def replacing(self) -> Iterator[tuple[WorkloadKey, str | None]]:
         """Yield the Deployments that wait for a replacement, each with its ReplicaSet if that has not created one."""
         for key, workload in self._workloads.items():
-            for move in workload.having(MoveState.REPLACING)[:1]:
-                yield key, replica_set_of(move.pod) if workload.delay >= Delay.MISSING else ""
+            if moves := workload.moves_in(MoveState.REPLACING):
+                replica_set = replica_set_of(moves[0].pod) if workload.delay in NOT_CREATED else None
+                yield key, replica_set
 
     def serving(self, pod: Pod) -> int:
         """Return how many pods of the Deployment served when its moves began."""
@@ -341,8 +363,13 @@ class MoveQueue:
 
     def starting(self) -> tuple[Pod, ...]:
         """Return the replacements that moving pods wait for."""
-        return tuple(pod for w in self._workloads.values() if w.having(MoveState.REPLACING) for pod in w.starting)
+        pods: list[Pod] = []
+        for workload in self._workloads.values():
+            if workload.moves_in(MoveState.REPLACING):
+                pods += workload.starting
+        return tuple(pods)
 
 
-def _key(pod: Pod) -> WorkloadKey:
+def workload_key(pod: Pod) -> WorkloadKey:
+    """Return the namespace and the name of the pod's Deployment."""
     return pod.namespace, deployment_of(pod)

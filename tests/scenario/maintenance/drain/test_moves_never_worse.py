@@ -355,7 +355,7 @@ def test_the_pause_for_dns_shrinks_to_fit_the_timeout(world, cluster):
     assert world.clock.now() < 15
 
 
-@pytest.mark.parametrize(("timeout_s", "most_s"), [(50.0, 50), (30.0, 40)])
+@pytest.mark.parametrize(("timeout_s", "max_s"), [(50.0, 50), (30.0, 40)])
 def test_a_timeout_that_is_enough_for_kubectl_is_enough(world, cluster, timeout_s, max_s):
     web(cluster, ready_after_s=NEVER_S, stops_after_s=28.0)
     began = world.clock.now()

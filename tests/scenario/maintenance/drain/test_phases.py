@@ -5,6 +5,7 @@ import pytest
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import Webhook
 from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.kept_pods import FailedMove
 from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from tests.fakes.crash import Crash
@@ -200,7 +201,8 @@ def test_database_waits_for_a_drain_that_is_still_being_probed(world, cluster, a
 @pytest.mark.parametrize("interrupt", [(), ("shop/db",)])
 def test_failed_move_on_another_node_spares_the_database(world, cluster, actions, other_drain, interrupt):
     local_database(cluster)
-    cluster.after(20, lambda: other_drain.kept["node-2"].failed.update({"shop/web": (["shop/web-1"], "crashes")}))
+    failure = {"shop/web": FailedMove(["shop/web-1"], "crashes")}
+    cluster.after(20, lambda: other_drain.kept["node-2"].failed.update(failure))
 
     with pytest.raises(GoalNotReached, match=r"also kept.*shop/db"):
         world.start(drain("node-1", interrupt=interrupt), actions=actions)

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiNotFound
-from orchestrator.maintenance.health.reachability import MAX_APPLICATIONS, MAX_ENDPOINTS
+from orchestrator.maintenance.health.reachability import MAX_ENDPOINTS, MAX_WORKLOADS
 from orchestrator.maintenance.health.steps import KUBELETS_UNASKED
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import HOST_RETRY_TIMEOUT_S
@@ -176,7 +176,7 @@ def test_only_two_ports_of_a_pod_are_probed(world):
 
     stage.doing.probe(stage.writer, stage.step)
 
-    assert max(map(len, asked)) <= 2 * MAX_APPLICATIONS * MAX_ENDPOINTS
+    assert max(map(len, asked)) <= 2 * MAX_WORKLOADS * MAX_ENDPOINTS
 
 
 def test_host_without_bash_does_not_block(world):

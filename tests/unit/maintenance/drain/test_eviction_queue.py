@@ -208,7 +208,7 @@ def test_pods_that_are_leaving_already_are_waited_for_and_not_asked():
 
 
 def test_pods_that_are_leaving_are_asked_again_when_a_grace_period_replaces_theirs():
-    queue = start(pods(1, deleting_since=0.0), ask_again=True)
+    queue = start(pods(1, deleting_since=0.0), evict_terminating=True)
 
     assert due(queue) == ["web-0"]
 
@@ -498,22 +498,21 @@ def test_a_request_that_had_no_answer_is_made_again():
     due(queue)
     queue.answered("web-0", Evicted(), 0.0)
 
-    queue.unanswered("default/web-0")
-    queue.unanswered("default/web-1")
+    queue.request_failed("default/web-0")
+    queue.request_failed("default/web-1")
 
-    assert (queue.asking, queue.progress().leaving) == (False, ("default/web-0",))
+    assert (queue.is_evicting, queue.progress().leaving) == (False, ("default/web-0",))
 
 
 def test_a_pod_that_only_finalizers_keep_counts_as_gone_after_a_while():
     ended = {"phase": "Succeeded", "deleting_since": 100.0, "deletion_grace_s": 0, "finalizers": ("example.com/hold",)}
     queue = start(pods(1, **ended))
 
-    queue.expire_overdue(101.0)
-    assert (queue.finished, queue.kept) == (False, [])
+    assert queue.expire_overdue(101.0) == {}
+    assert not queue.finished
 
-    queue.expire_overdue(100.0 + KEPT_S + 1)
+    [(key, why)] = queue.expire_overdue(100.0 + KEPT_S + 1).items()
     assert queue.finished
-    [(key, why)] = queue.kept
     assert key == "default/web-0"
     assert "example.com/hold" in why
 
@@ -549,7 +548,7 @@ def test_a_pod_that_moves_stays_until_it_is_let_go_and_then_asks_its_pdb():
     stays = due(queue)
 
     for uid in ("web-0", "web-1", "web-1"):
-        queue.let_go(uid, 5.0)
+        queue.release(uid, 5.0)
 
     assert (stays, due(queue, 5.0)) == ([], ["web-0"])
 
@@ -557,19 +556,19 @@ def test_a_pod_that_moves_stays_until_it_is_let_go_and_then_asks_its_pdb():
 def test_a_pod_out_of_its_services_takes_no_place_of_other_evictions():
     queue = start(pods(3), parallel=1)
     due(queue)
-    queue.quiet("web-0")
+    queue.left_services("web-0")
 
-    assert (due(queue), queue.asking) == (["web-1"], True)
+    assert (due(queue), queue.is_evicting) == (["web-1"], True)
 
     queue.answered("web-0", Evicted(), 2.0)
-    queue.quiet("web-0")  # it is on its way out already
+    queue.left_services("web-0")  # it is on its way out already
     assert queue.progress().leaving == ("default/web-0",)
 
 
 def test_what_moving_pods_wait_for_is_said():
     queue = start(pods(2), held=dict.fromkeys(["web-0"], State.MOVING))
     due(queue)
-    queue.quiet("web-1")
+    queue.left_services("web-1")
 
     reasons = {w.pods: w.why for w in queue.progress().waiting}
     assert len(reasons) == 2
@@ -606,7 +605,7 @@ def test_a_moving_pod_that_somebody_deletes_is_only_waited_for():
     queue = start(pods(1), held=dict.fromkeys(["web-0"], State.MOVING))
 
     queue.pod_changed(PodChange(pod(0, deleting_since=1.0), gone=False), 1.0)
-    queue.let_go("web-0", 2.0)
+    queue.release("web-0", 2.0)
 
     assert (due(queue, 2.0), queue.progress().leaving) == ([], ("default/web-0",))
 
@@ -624,7 +623,7 @@ def test_a_kept_pod_is_not_evicted_and_does_not_hold_the_drain_up():
 
 def test_the_queue_records_when_it_last_evicted_a_pod_that_it_had_held_back():
     queue = start(pods(1), held={"web-0": State.HELD})
-    queue.let_go("web-0", 5.0)
+    queue.release("web-0", 5.0)
     due(queue, 5.0)
 
     queue.answered("web-0", Evicted(), 6.0)
@@ -636,7 +635,7 @@ def test_the_queue_records_when_it_last_evicted_a_pod_that_it_had_held_back():
 def test_a_pod_without_its_labels_counts_against_its_pdb_until_that_has_counted_again(recounted, evicted):
     queue = start(pods(2), budget(1))
     due(queue)
-    queue.quiet("web-0")
+    queue.left_services("web-0")
     if recounted:
         queue.budget_changed(replace(budget(1), expected=budget(1).expected + 1))
 
@@ -657,6 +656,6 @@ def test_deferred_pod_is_due_once_no_pod_is_moving():
     queue = start(pods(2), held={"web-0": State.MOVING, "web-1": State.DEFERRED})
     assert (due(queue), queue.next_phase()) == ([], [])
 
-    queue.let_go("web-0", 1.0)
+    queue.release("web-0", 1.0)
 
     assert queue.next_phase() == [pod(1)]

@@ -68,7 +68,7 @@ class Server:
         self.closed.add(uid)
         return Denied("no", "ask")
 
-    def let_go(self, uid):
+    def release(self, uid):
         self.leaving.remove(uid)
         self.closed.add(uid)
         self.news.append(PodChange(self.pods[uid], gone=True))
@@ -128,7 +128,7 @@ class Course:
                 uid = pick(server.asked)
                 self.queue.answered(uid, server.deny(uid), self.now)
             case "go" if server.leaving:
-                server.let_go(pick(server.leaving))
+                server.release(pick(server.leaving))
             case "tell" if server.news:
                 self.tell()
             case "replace" if server.budgets:

@@ -133,7 +133,7 @@ def test_a_pod_whose_replacement_serves_already_waits_for_no_other():
         held={"web-1": State.MOVING}, now=0.0,
     )  # fmt: skip
 
-    queue.let_go("web-1", 0.0, waits=False)
+    queue.release("web-1", 0.0, has_waited=True)
 
     assert due(queue) == ["web-1"]
 
@@ -148,11 +148,11 @@ def test_pods_of_others_and_those_that_come_before_the_look_are_passed_over():
 
 
 def test_pods_that_another_drain_asks_to_go_do_not_count():
-    taken = set()
-    queue = start(pods(1), taken=taken)
+    evicted = set()
+    queue = start(pods(1), evicted=evicted)
     look(queue, 0.0, pod(1), pod(2, node="n2"))
 
-    taken.add("web-2")
+    evicted.add("web-2")
 
     assert due(queue) == []
 
@@ -179,9 +179,9 @@ def test_it_waits_for_each_next_replacement_as_long_again_and_then_no_more():
     evicted(queue, *due(queue, 250.0))
 
     assert due(queue, 200.0 + RETRY_TIMEOUT_S - 1) == []
-    assert queue.unreplaced == []
+    assert list(queue.pop_unreplaced()) == []
     assert due(queue, 200.0 + RETRY_TIMEOUT_S) == ["web-4"]
-    assert [a.name for a in queue.unreplaced] == ["Deployment default/web"]
+    assert [a.name for a in queue.pop_unreplaced()] == ["Deployment default/web"]
 
 
 def test_no_workload_waits_past_the_shared_deadline():

@@ -29,7 +29,7 @@ def moves(pods, others=(), *, surge=1, ends_at=math.inf, min_ready_s=0.0, unavai
     count = len(pods) + len(others)
     deployment = Deployment("shop", "web", count, count, "RollingUpdate", surge, min_ready_s, unavailable)
     handling = Handling(**{"moves_first": True, "deployment": deployment, **how})
-    limits = {"most": 16, "wait_limit_s": 300.0, "ends_at": ends_at, "turns": {} if turns is None else turns}
+    limits = {"max_starting": 16, "wait_limit_s": 300.0, "ends_at": ends_at, "turns": {} if turns is None else turns}
     return MoveQueue([(each, handling) for each in pods], [*pods, *others], now=0.0, **limits)
 
 
@@ -256,7 +256,7 @@ def test_the_failing_pod_of_a_bad_rollout_does_not_count_while_the_replacement_s
     change(queue, pod("b", "node-2", ready=False), 0.0)
 
     assert list(queue.overdue(299.0)) == []
-    assert list(queue.replacing()) == [(("shop", "web"), "")]
+    assert list(queue.replacing()) == [(("shop", "web"), None)]
 
 
 @pytest.mark.parametrize(
@@ -299,7 +299,7 @@ def test_pods_stop_moving_if_their_deployment_is_gone_or_allows_no_extra_pod(dep
 def test_pods_that_only_leave_their_services_take_turns_by_max_surge():
     queue = moves([pod("a"), pod("b"), pod("c")], [pod("d", "node-2")], surge=2, moves_first=False, ends_at=9.0)
 
-    first = [old.name for old in queue.next_leavers(0.0)]
+    first = [old.name for old in queue.next_disconnects(0.0)]
 
     assert (first, begin(queue), queue.rounds(pod("a")), queue.next_at(0.0)) == (["a", "b"], [], 2, 9.0)
     assert (list(queue.out_of_time(8.0)), [old.name for old in queue.out_of_time(9.0)]) == ([], ["c"])

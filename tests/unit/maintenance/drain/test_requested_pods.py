@@ -7,7 +7,7 @@ import pytest
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import TryLater
 from orchestrator.kube.selectors import Selector
-from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
+from orchestrator.maintenance.drain.eviction_queue import EvictionQueue, State
 
 A, B = (Pod("shop", name, name, "n1", "Running", ready=True) for name in "ab")
 ENDING = PodChange(replace(A, deleting_since=1.0), gone=False)
@@ -27,7 +27,7 @@ def test_a_requested_pod_counts_for_its_pdb_and_holds_up_no_stop(queue):
     queue.explain("a", "its responder")
 
     assert list(queue.next_evictions(1.0)) == []
-    assert (queue.requested(), queue.asking) == ((A,), False)
+    assert (tuple(queue.pods_in(State.REQUESTED)), queue.is_evicting) == ((A,), False)
     assert queue.progress().waiting[0].why == "its responder"
 
 
@@ -36,7 +36,7 @@ def test_a_requested_pod_waits_no_more_once_it_terminates(queue):
 
     queue.pod_changed(ENDING, 1.0)
 
-    assert (queue.requested(), queue.progress().leaving) == ((), ("shop/a",))
+    assert (tuple(queue.pods_in(State.REQUESTED)), queue.progress().leaving) == ((), ("shop/a",))
 
 
 @pytest.mark.parametrize("gone", [False, True])
@@ -45,7 +45,7 @@ def test_a_pod_may_end_before_the_answer_to_its_request_is_there(queue, gone):
 
     queue.request_sent("a", 1.0)
 
-    assert (queue.requested(), queue.progress().gone) == ((), gone)
+    assert (tuple(queue.pods_in(State.REQUESTED)), queue.progress().gone) == ((), gone)
 
 
 def test_a_pod_that_is_taken_back_frees_its_place_in_the_pdb(queue):

@@ -1,0 +1,73 @@
+"""The inputs that all parts of one node's eviction loop share."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from orchestrator.maintenance.drain_rules.handling import EVICTION, Handling
+from orchestrator.maintenance.drain_rules.moved_pods import serves
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from orchestrator.engine.actions import StepContext
+    from orchestrator.engine.parallel import Workers
+    from orchestrator.kube.model import Pod
+    from orchestrator.kube.protocols import KubeWriter
+    from orchestrator.maintenance.drain.kept_pods import KeptPods
+    from orchestrator.maintenance.drain.shared_state import SharedState
+    from orchestrator.maintenance.drain_rules.params import DrainParams
+
+#: Pods wait for replacements and connections for at least this share of the drain's timeout, and at most for the next.
+MIN_WAITING_SHARE = 1 / 3
+MAX_WAITING_SHARE = 1 / 2
+#: The time to send the last evictions.
+_MARGIN_S = 1.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class DrainContext:
+    """Which pods to evict, how, and with which tools."""
+
+    node: str
+    pods: tuple[Pod, ...]
+    handlings: Mapping[str, Handling]  # by the key of the pod
+    params: DrainParams
+    started_at: float
+    writer: KubeWriter
+    run: StepContext
+    workers: Workers  # the threads that send requests
+    shared: SharedState
+
+    def handling(self, pod: Pod) -> Handling:
+        """Return how the pod leaves the node."""
+        return self.handlings.get(pod.key, EVICTION)
+
+    @property
+    def pods_to_relabel(self) -> list[Pod]:
+        """The pods that leave their ReplicaSets or Services before their eviction."""
+        return [pod for pod in self.pods if self.handling(pod).relabels and serves(pod)]
+
+    @property
+    def kept(self) -> KeptPods:
+        """The pods that stay on the node because a move has failed."""
+        return self.shared.kept[self.node]
+
+    @cached_property
+    def waits_end_at(self) -> float:
+        """When pods stop waiting for replacements and connections, so that they can terminate before the timeout."""
+        if self.run.deadline is None:
+            return math.inf
+        timeout_s = self.run.deadline - self.started_at
+        grace_s = self.params.grace_period_s
+        if grace_s is None:
+            grace_s = max(pod.grace_s for pod in self.pods)
+        wait_s = max(timeout_s * MIN_WAITING_SHARE, timeout_s - grace_s - _MARGIN_S)
+        return self.started_at + min(wait_s, timeout_s * MAX_WAITING_SHARE)
+
+    def warn_without(self, what: str, why: str) -> None:
+        """Warn that the drain continues without `what`."""
+        self.run.emit("drain.degraded", level="warning", what=what, why=why)

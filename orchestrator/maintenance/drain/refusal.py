@@ -1,0 +1,48 @@
+"""The message that lists the pods that block a drain."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from orchestrator import suggest
+from orchestrator.engine.plan import Blocked
+from orchestrator.maintenance.drain_rules.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER
+from orchestrator.output.text import count
+from orchestrator.text import names
+
+#: What each of kubectl's flags does to the pods that block a drain, the harmless one first.
+_EFFECTS = {
+    DAEMON_SET.flag: "leaves DaemonSet pods running, which is safe",
+    EMPTY_DIR.flag: "permanently deletes the emptyDir data",
+    NO_CONTROLLER.flag: "permanently deletes the pods that have no controller",
+}
+#: Reasons that apply to much of an ordinary node. With more than `_MAX_ALIKE` pods, each gets a single line.
+_COMMON_REFUSALS = {DAEMON_SET: "are managed by DaemonSets", EMPTY_DIR: "have emptyDir volumes, which would be deleted"}
+_MAX_ALIKE = 4
+
+
+def refusal(
+    node: str, refused: Mapping[str, list[str]], *, flags: Sequence[str] = (), remedies: Sequence[str] = ()
+) -> Blocked:
+    """List the pods that block the drain of `node`, with all reasons, and what each of `flags` would do to them."""
+    common = {}
+    listed = set(refused)
+    for reason in _COMMON_REFUSALS:
+        keys = sorted(key for key in refused if refused[key] == [reason.text])
+        if len(keys) > _MAX_ALIKE:
+            common[reason] = keys
+            listed.difference_update(keys)
+
+    verb = "blocks" if len(refused) == 1 else "block"
+    lines = [f"cannot drain {node}: {count(len(refused), 'pod')} {verb} it"]
+    lines += [f"  {key}: {'; '.join(refused[key])}" for key in sorted(listed)]
+    lines += [f"  {len(keys)} pods {_COMMON_REFUSALS[reason]}: {names(keys, 2)}" for reason, keys in common.items()]
+
+    flags = tuple(flag for flag in _EFFECTS if flag in flags)
+    hints = list(remedies)
+    if EMPTY_DIR in common:
+        hints.append(f"to list each emptyDir: {suggest.orchestrator('forecast', node, '-v')}")
+    if set(flags) - {DAEMON_SET.flag}:
+        hints.append(f"to keep the pods and only stop new ones: {suggest.orchestrator('cordon', node)}")
+    hints += [f"{flag} {_EFFECTS[flag]}" for flag in flags]
+    return Blocked("\n".join(lines), "\n".join(hints), with_flags=flags)

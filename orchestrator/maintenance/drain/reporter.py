@@ -1,0 +1,102 @@
+"""Report the progress of one node's drain, and describe why it has failed."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+
+from orchestrator.errors import GoalNotReached, Refused
+from orchestrator.maintenance.drain.accounts import ApplicationAccount
+from orchestrator.maintenance.drain.context import DrainContext
+from orchestrator.maintenance.drain.eviction_queue import Denial, Progress, QueueView, Waiting
+from orchestrator.maintenance.drain.explanations import Explanation, Explanations, describe_unready
+from orchestrator.maintenance.drain.waits import PASSING, WAITING_FOR
+from orchestrator.output.text import count
+from orchestrator.text import NAMES, elapsed
+
+#: The shortest time between two reports of progress, and the longest while nothing changes.
+REPORT_S = 1.0
+HEARTBEAT_S = 10.0
+
+
+class Reporter:
+    """Emits `drain.progress`, with the reasons why pods wait."""
+
+    def __init__(self, drain: DrainContext, queue: QueueView) -> None:
+        self._drain = drain
+        self._explanations = Explanations(drain, queue)
+        self._last_summary: object = None
+        self._heartbeat_at = drain.started_at + HEARTBEAT_S
+        self.next_at = drain.started_at + REPORT_S
+
+    def report_if_due(self, now: float) -> None:
+        """Report the progress if it has changed, or if the last report is old."""
+        if now < self.next_at:
+            return
+        self.next_at = now + REPORT_S
+        progress = self._explanations.progress()
+        for waiting in progress.waiting:
+            self._explanations.investigate(waiting, now)
+        summary = (progress.gone, len(progress.leaving), progress.waiting, tuple(self._explanations.found.items()))
+        if summary != self._last_summary or now >= self._heartbeat_at:
+            self._last_summary = summary
+            self._heartbeat_at = now + HEARTBEAT_S
+            self.emit(progress)
+
+    def emit(self, progress: Progress) -> None:
+        """Report this progress now."""
+        clock = self._drain.run.clock
+        until = progress.leaving_until
+        self._drain.run.emit(
+            "drain.progress",
+            total=progress.total,
+            left=progress.left,
+            leaving=len(progress.leaving),
+            leaving_pods=list(progress.leaving[:NAMES]),
+            grace_left_s=None if until is None else max(0, math.ceil(until - clock.wall())),
+            waiting=[self._wait_fields(waiting) for waiting in progress.waiting],
+        )
+
+    def _wait_fields(self, waiting: Waiting) -> dict[str, object]:
+        """Return one entry of `waiting` in the event `drain.progress`."""
+        why = self._explanations.why(waiting)
+        fields: dict[str, object] = {
+            "why": why,
+            "budget": waiting.budget,
+            "pods": list(waiting.pods[:NAMES]),
+            "count": len(waiting.pods),
+            "for_s": round(self._drain.run.clock.now() - waiting.since),
+            "causes": [{"of": cause.of, "says": cause.says} for cause in self._explanations.of(waiting).causes],
+        }
+        if why.startswith(WAITING_FOR):
+            fields["waiting_for"] = why.removeprefix(WAITING_FOR)
+        if waiting.why in PASSING:
+            fields["passing"] = True
+        if waiting.until < math.inf:
+            fields["limit_s"] = round(waiting.until - waiting.since)
+        return fields
+
+    def warn_unreplaced(self, workload: ApplicationAccount) -> None:
+        """Warn that a workload loses its last Ready pods without a replacement."""
+        unready = describe_unready(workload.unready, self._drain.run.clock.wall()) or "no new pod was created"
+        causes = self._explanations.found.get(workload.key, Explanation()).causes
+        self._drain.warn_without(f"a Ready new pod of {workload.name}", "; ".join([unready, *map(str, causes)]))
+
+    def report_timeout(self) -> GoalNotReached:
+        """Report the progress once more, and return the error for a drain that has timed out."""
+        drain = self._drain
+        progress = self._explanations.progress()
+        self.emit(progress)
+        left = f"{progress.left} of {count(progress.total, 'pod')} left"
+        head = f"the drain of {drain.node} timed out after {elapsed(drain.run.step.timeout_s or 0.0)} with {left}"
+        lines = [head, *self._explanations.lines(progress), *drain.kept.lines()]
+        return GoalNotReached("\n".join(lines), remedy=self._explanations.remedy(progress))
+
+
+def denial_error(node: str, denials: Sequence[Denial]) -> Refused:
+    """Return the error for pods that the API server refuses to evict, with the most common hint."""
+    lines = [f"the API server refuses to evict {count(len(denials), 'pod')} from {node}"]
+    lines += [f"  {denial.pod}: {denial.why}" for denial in denials]
+    [(remedy, _)] = Counter(denial.remedy for denial in denials).most_common(1)
+    return Refused("\n".join(lines), remedy=remedy)
