@@ -62,7 +62,7 @@ class DrainContext:
         if self.run.deadline is None:
             return math.inf
         timeout_s = self.run.deadline - self.started_at
-        grace_s = self.params.grace_period_s
+        grace_s: float | None = self.params.grace_period_s
         if grace_s is None:
             grace_s = max(pod.grace_s for pod in self.pods)
         wait_s = max(timeout_s * MIN_WAITING_SHARE, timeout_s - grace_s - _MARGIN_S)

@@ -160,7 +160,7 @@ class MoveQueue:
         self._turns = turns
         self._by_uid: dict[str, _Workload] = {}  # a pod that was given back may not show its Deployment for a moment
         self._workloads: dict[WorkloadKey, _Workload] = {}
-        for pod, handling in pods:
+        for pod, handling in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
             assert handling.deployment is not None  # noqa: S101  no other pod has its labels changed
             workload = self._workloads.setdefault(workload_key(pod), _Workload(handling.deployment))
             self._by_uid[pod.uid] = workload
@@ -368,6 +368,11 @@ class MoveQueue:
             if workload.moves_in(MoveState.REPLACING):
                 pods += workload.starting
         return tuple(pods)
+
+
+def _startup_s(move: tuple[Pod, Handling]) -> float:
+    _, handling = move
+    return handling.start_s or 0.0
 
 
 def workload_key(pod: Pod) -> WorkloadKey:

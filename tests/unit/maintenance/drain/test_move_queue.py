@@ -61,6 +61,18 @@ def test_max_surge_limits_concurrent_moves():
     assert (first, going, meanwhile, begin(queue, 8.0)) == (["a", "b"], ["a"], [], ["c"])
 
 
+def test_slowest_workloads_move_first():
+    pods = []
+    for name, start_s in {"unknown": None, "quick": 5.0, "slow": 30.0}.items():
+        deployment = Deployment("shop", name, 1, 1, "RollingUpdate", 1, 0.0, 0)
+        old = pod(name, controller=replace(OWNER, name=f"{name}-5d9c"))
+        pods.append((old, Handling(moves_first=True, deployment=deployment, start_s=start_s)))
+
+    queue = MoveQueue(pods, [], max_starting=2, wait_limit_s=300.0, ends_at=math.inf, now=0.0, turns={})
+
+    assert begin(queue) == ["slow", "quick"]
+
+
 def test_the_next_pod_moves_as_soon_as_the_one_before_is_terminating():
     queue = moves([pod("a"), pod("b")])
     begin(queue)
