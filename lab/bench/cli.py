@@ -27,6 +27,7 @@ from lab.bench import (
     strategies,
     upgrades,
     verification,
+    workloads,
 )
 from lab.bench.report import Figures
 
@@ -57,10 +58,11 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
     bench.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
-    what = "defaults|drains|upgrade|os-upgrade|strategies|restore|backup|export|scale|fleet|verification"
+    what = "defaults|drains|workloads|upgrade|os-upgrade|strategies|restore|backup|export|scale|fleet|verification"
     others = bench.add_subparsers(metavar=what, help="run a different benchmark")
     default_drains.add(others)
     moves.add(others)
+    workloads.add(others)
     upgrades.add(others)
     os_upgrades.add(others)
     strategies.add(others)
