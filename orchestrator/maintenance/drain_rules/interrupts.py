@@ -40,9 +40,8 @@ def serves_volumes(pod: Pod) -> bool:
 
 def shared_budget(pod: Pod, budgets: Iterable[Budget], pods: Collection[Pod]) -> Budget | None:
     """Return a PDB of the pod that also protects other workloads, which a deletion would bypass."""
-    for budget in budgets:
-        if not budget.covers(pod):
-            continue
+    own_budgets = [budget for budget in budgets if budget.covers(pod)]
+    for budget in own_budgets:
         covered = (other for other in pods if budget.covers(other) and not other.finished)
         if any(application(other) != application(pod) for other in covered):
             return budget

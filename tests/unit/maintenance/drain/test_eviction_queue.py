@@ -659,3 +659,12 @@ def test_deferred_pod_is_due_once_no_pod_is_moving():
     queue.release("web-0", 1.0)
 
     assert queue.next_phase() == [pod(1)]
+
+
+def test_overlap_of_unknown_pdbs_is_reported_with_the_servers_message():
+    queue = start(pods(1))
+    due(queue)
+
+    queue.answered("web-0", TryLater("more than one budget", overlapping=True), 0.0)
+
+    assert queue.progress().waiting[0].why == "more than one budget"

@@ -261,3 +261,11 @@ def test_a_pdb_that_comes_up_in_the_meantime_counts_too():
 )
 def test_a_workload_is_known_by_its_pods_alone(owner, labels, identity):
     assert replicated(replace(pod(1, owner=owner), labels=labels)) == identity
+
+
+def test_all_remaining_pods_are_evicted_when_the_wait_has_expired():
+    queue = start(pods(1, 2, 3, 4))
+    look(queue, 0.0, *pods(1, 2, 3, 4))
+    evicted(queue, *due(queue))
+
+    assert due(queue, RETRY_TIMEOUT_S) == ["web-3", "web-4"]

@@ -339,3 +339,21 @@ def test_an_unready_pod_keeps_moving_only_while_its_replacement_fails():
     change(queue, pod("b", "node-2", ready=False, waiting_reason="ImagePullBackOff"), 1.0)
 
     assert not change(queue, replace(isolated(pod("a"), 1), ready=False), 2.0)
+
+
+def test_no_replacement_is_awaited_before_the_first_move():
+    queue = moves([pod("a")], [pod("b", "node-2", ready=False)])
+
+    assert list(queue.replacing()) == []
+    assert queue.starting() == ()
+
+
+def test_overdue_move_reports_the_new_pod_or_why_there_is_none():
+    queue = moves([pod("a")])
+    begin(queue)
+    change(queue, pod("b", "node-2", ready=False, waiting_reason="ErrImagePull"), 1.0)
+
+    [overdue] = queue.overdue(1000.0)
+
+    assert overdue.message == "ErrImagePull"
+    assert replace(overdue, new=(), refusal=read_refusal("exceeded quota")).message == "exceeded quota"
