@@ -144,17 +144,27 @@ def _background(argv: Sequence[str], environ: Mapping[str, str], stdout: int) ->
 def _recording(environ: Mapping[str, str]) -> Iterator[DowntimeRecorder]:
     """Watch all pods, and pass the events to a recorder."""
     recorder = DowntimeRecorder()
-    argv = [KUBECTL, "get", "--raw", "/api/v1/pods?watch=true&timeoutSeconds=86400"]
-    with _background(argv, environ, subprocess.PIPE) as watch:
+    stopped = threading.Event()
 
-        def follow() -> None:
-            for line in watch.stdout or ():
-                recorder.record(json.loads(line), time.monotonic())
+    def follow() -> None:
+        version = 0
+        while not stopped.is_set():  # the API server may end a watch at any time
+            path = f"/api/v1/pods?watch=true&timeoutSeconds=30&resourceVersion={version}"
+            with _background([KUBECTL, "get", "--raw", path], environ, subprocess.PIPE) as watch:
+                for line in watch.stdout or ():
+                    event = json.loads(line)
+                    if event["type"] == "ERROR":  # the version has expired, so start from the current pods
+                        version = 0
+                        break
+                    version = max(version, int(event["object"]["metadata"]["resourceVersion"]))
+                    recorder.record(event, time.monotonic())
 
-        thread = threading.Thread(target=follow, daemon=True)
-        thread.start()
+    thread = threading.Thread(target=follow, daemon=True)
+    thread.start()
+    try:
         yield recorder
-        watch.kill()
+    finally:
+        stopped.set()
         thread.join()
 
 
