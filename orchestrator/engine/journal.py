@@ -180,6 +180,7 @@ class Journal:
         self._mutex = threading.Lock()
         self._history: dict[str, StoredFacts] = {}
         self._done: set[str] = set()
+        self._history_copy: History | None = None  # shared by all readers until the next change
         self._lock = lock(directory)
         try:
             self._fd = os.open(directory / FILE, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -251,15 +252,22 @@ class Journal:
 
     @property
     def history(self) -> History:
-        """Step id -> facts before this run first applied the step, as decoded from JSON."""
+        """Step id -> facts before this run first applied the step, as decoded from JSON. Do not change it."""
         with self._mutex:
-            return History(self._history)
+            if self._history_copy is None:
+                self._history_copy = History(self._history)
+            return self._history_copy
 
     @property
     def done(self) -> frozenset[str]:
         """Ids of the finished steps."""
         with self._mutex:
             return frozenset(self._done)
+
+    def is_done(self, step: str) -> bool:
+        """Return whether a step is finished. Unlike `done`, this copies nothing."""
+        with self._mutex:
+            return step in self._done
 
     def started(self, step: str, before: StoredFacts) -> None:
         """Record that a step is about to change something. Only the first facts of each step are kept."""
@@ -269,12 +277,14 @@ class Journal:
         record = self.mark("started", step=step, before=dict(before))
         with self._mutex:
             self._history[step] = record["before"]
+            self._history_copy = None
 
     def note(self, name: str, value: StepFacts) -> None:
         """Record a value, which `recorded` finds by its name. Unlike the ID of a step, a name begins with a letter."""
         record = self.mark("noted", name=name, value=msgspec.to_builtins(value))
         with self._mutex:
             self._history[name] = record["value"]
+            self._history_copy = None
 
     def finished(self, step: str, outcome: str, **details: str) -> None:
         """Record that a step reached its goal; `outcome` is `changed` or `skipped`. Reports show a `result`."""

@@ -309,13 +309,13 @@ class _Run:
             self._verify_again()
         for number, wave in enumerate(self.plan.waves, start=1):
             steps = {step.id for lane in wave.lanes for step in lane.steps}
-            if steps <= self.journal.done:
+            if all(map(self.journal.is_done, steps)):
                 continue
             self.emit("wave.started", wave=number)
             self.lease.progress = progress.get(number, self.lease.progress)
             self._run_lanes(number, wave)
             self._raise_failure()
-            if not steps <= self.journal.done:
+            if not all(map(self.journal.is_done, steps)):
                 raise self._interrupted("stopped on request between two steps")
             self.emit("wave.finished", wave=number)
 
@@ -358,7 +358,7 @@ class _Run:
         """Carry out the steps that are left, until one fails or the run stops."""
         # Finished steps are not checked again, or a node that is back in service would be drained twice. Exception: if
         # the first step after a resume is blocked, somebody undid an earlier step, and the lane starts again.
-        todo = [step for step in lane.steps if step.id not in self.journal.done]
+        todo = [step for step in lane.steps if not self.journal.is_done(step.id)]
         if todo and not self._has_begun(lane):
             todo = [step for step in lane.steps if step in todo or step.params.precondition]
         if todo and (why := self.obsolete(lane)):
@@ -440,7 +440,7 @@ class _Run:
         decision = action.decide(facts, step, self.journal.history)
         if isinstance(decision, Blocked):
             return decision
-        interrupted = step.id in self.journal.history and step.id not in self.journal.done
+        interrupted = step.id in self.journal.history and not self.journal.is_done(step.id)
         self.journal.started(step.id, msgspec.to_builtins(facts))
         if isinstance(decision, Needed):
             self.emit_step(step, "step.started", why=decision.why)
