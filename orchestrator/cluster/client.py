@@ -31,6 +31,7 @@ from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node, WebAnswer
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.probes import ApiProbes
+from orchestrator.kube.view import ViewLimits
 from orchestrator.shell import command_line, invocation, script
 from orchestrator.transport import detached, web
 from orchestrator.transport.local import LocalTransport
@@ -194,6 +195,8 @@ class ReadClient(KubeMaintenance, KubeAddons):
 class WriteClient(ReadClient, ApiWriter):
     """Implements `cluster.protocols.ClusterWriter`."""
 
+    view_limits = ViewLimits()
+
     def __init__(self, *cluster: Any, machines: NodeHosts, **options: Any) -> None:
         super().__init__(*cluster, machines=machines, **options)
         self._recorded: dict[str, RecordingHost] = {}
@@ -201,7 +204,7 @@ class WriteClient(ReadClient, ApiWriter):
 
     @contextlib.contextmanager
     def recording(self, directory: Path, journal: Journal, sink: Sink) -> Iterator[None]:
-        """Record all commands on hosts in a run's directory and its open journal."""
+        """Record all commands on hosts in a run's directory and its open journal, and keep the run's view."""
 
         def emit(name: str, *, level: str = "info", **fields: Any) -> None:
             sink.emit(Event(name, {"run": journal.run, **fields}, level))
@@ -213,7 +216,8 @@ class WriteClient(ReadClient, ApiWriter):
         self._recorded.clear()
         self._record = record
         try:
-            yield
+            with self.viewing(self.view_limits):
+                yield
         finally:
             self._record = None
             self._recorded.clear()

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -15,7 +16,17 @@ from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.engine.events import Sink, report_retries
 from orchestrator.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound
-from orchestrator.kube import cilium, discovery, evictions, longhorn, watch, wire, wireevictions, wirescheduling
+from orchestrator.kube import (
+    cilium,
+    discovery,
+    evictions,
+    longhorn,
+    resources,
+    watch,
+    wire,
+    wireevictions,
+    wirescheduling,
+)
 from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
@@ -45,7 +56,11 @@ from orchestrator.kube.model import (
 from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, ISTIO, identity_engine, is_foreign_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.recent import NODES, RecentReads
+from orchestrator.kube.resources import Resource
+from orchestrator.kube.selectors import Selector
+from orchestrator.kube.snapshot import by_namespace
 from orchestrator.kube.startup import STARTING, StartupDetector
+from orchestrator.kube.view import ClusterView, ViewLimits
 from orchestrator.kube.wirepods import PodObject
 
 if TYPE_CHECKING:
@@ -78,16 +93,6 @@ CHECK_TIMEOUT_S = 3.0
 _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)
 
-#: The API version of each kind of workload.
-_WORKLOADS = {
-    "Deployment": "apps/v1",
-    "StatefulSet": "apps/v1",
-    "DaemonSet": "apps/v1",
-    "ReplicaSet": "apps/v1",
-    "Job": "batch/v1",
-    "ReplicationController": "v1",
-}
-
 
 class ApiReader:
     """Reads a cluster. It has no way to change anything."""
@@ -111,6 +116,64 @@ class ApiReader:
         self._recent = RecentReads(clock.now)
         self._recent_lock = threading.Lock()
         self._startup = StartupDetector(session, clock)
+        self._run_view: ClusterView | None = None
+        self._longest_list = 0
+        self._moment: int | None = None  # see `as_of_now`
+
+    @contextlib.contextmanager
+    def viewing(self, limits: ViewLimits) -> Iterator[None]:
+        """Keep a view of the cluster in this block, so that repeated reads of a large one transfer only changes."""
+        view = self._run_view = ClusterView(self._session, self._clock, self, limits)
+        self.recent_reads()  # frees the preview's copy of the cluster if it has expired
+        try:
+            yield
+        finally:
+            self._run_view = None
+            view.close()
+
+    @property
+    def _view(self) -> ClusterView | None:
+        """The run's view, once a list has shown that the cluster is large."""
+        view = self._run_view
+        return view if view and self._longest_list >= view.limits.cluster else None
+
+    def as_of_now(self) -> Self:
+        view = self._view
+        if view is None:
+            return self
+        reader = copy.copy(self)
+        reader._moment = view.catch_up()  # noqa: SLF001  of this class
+        return reader
+
+    def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
+        """Return all objects, converted, and the list's resource version."""
+        return self._list_as(convert, resource.path, resource.wire_type, {}, f"list {resource.plural}")
+
+    def current_version(self, resource: Resource[Any]) -> str:
+        """Return the resource version that a list would have now. A failure is not retried."""
+        # Source: API concepts, "Semantics for get and list": without a resource version, a list is "Most Recent".
+        what = f"list {resource.plural}"
+        answer = self._attempt("GET", resource.path, what, query={"limit": "1"})
+        return self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).metadata.resource_version
+
+    def _all(self, *kinds: Resource[T]) -> tuple[T, ...]:
+        return self._all_with_version(*kinds)[0]
+
+    def _all_with_version(self, *kinds: Resource[T]) -> tuple[tuple[T, ...], str]:
+        """Read resources in all namespaces, through the view if there is one."""
+        if view := self._view:
+            return view.read(kinds, self._moment)
+        found: list[T] = []
+        for kind in kinds:
+            facts, version = self.list_resource(kind, kind.convert)
+            self._longest_list = max(self._longest_list, len(facts))
+            found += (fact for fact in facts if fact is not None)
+        return tuple(found), version
+
+    def _all_or_fresh(self, kind: Resource[T]) -> tuple[T, ...]:
+        """Like `_all`, but reuse a result for `FRESH_S`."""
+        fresh = self._fresh(kind.plural, tuple) if self._moment is None else None
+        return self._remember(kind.plural, self._all(kind)) if fresh is None else fresh
 
     def node(self, name: str) -> Node:
         if fresh := self._fresh(f"node/{name}", Node):
@@ -120,6 +183,8 @@ class ApiReader:
         return self._remember(f"node/{name}", self._parse(_NODE, answer, what).fact())
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
+        if self._view and not selector:
+            return self._all(resources.NODES)
         kind = wire.NodeObject
         found, _ = self._list_as(kind.fact, "/api/v1/nodes", kind, _selecting(selector), "list nodes")
         return tuple(sorted(found, key=lambda n: n.name))
@@ -139,36 +204,32 @@ class ApiReader:
         return self._remember(key, PodList(tuple(p.fact() for p in items), version))
 
     def pods(self) -> tuple[Pod, ...]:
-        return tuple(self._list_as(PodObject.fact, "/api/v1/pods", PodObject, {}, "list pods")[0])
+        return self._all(resources.PODS)
 
     def budgets(self) -> tuple[Budget, ...]:
         at, known = self._budgets
-        if known is not None and self._clock.now() - at < FRESH_BUDGETS_S:
+        if known is not None and self._moment is None and self._clock.now() - at < FRESH_BUDGETS_S:
             return known
-        budgets = tuple(budget.fact() for budget in self._list_budgets()[0])
+        budgets = self._all(resources.BUDGETS)
         self._budgets = (self._clock.now(), budgets)
         return budgets
 
-    def _list_budgets(self) -> tuple[list[wire.BudgetObject], str]:
-        return self._list(watch.BUDGETS, wire.BudgetObject, {}, "list PodDisruptionBudgets")
-
     def workloads(self) -> tuple[Workload, ...]:
-        return tuple(
-            item.fact(kind)
-            for kind in _WORKLOADS
-            for item in self._list(_workloads_path(kind), wire.WorkloadObject, {}, f"list {kind.lower()}s")[0]
-        )
+        return self._all(*resources.WORKLOADS)
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
+        if not namespace:
+            return self._all_or_fresh(resources.DEPLOYMENTS)
         return tuple(d.fact() for d in self._in(namespace, "/apis/apps/v1", "deployments", wire.DeploymentObject))
 
     def services(self, namespace: str) -> tuple[Service, ...]:
+        if not namespace:
+            return self._all_or_fresh(resources.SERVICES)
         found = (service.fact() for service in self._in(namespace, "/api/v1", "services", wire.ServiceObject))
         return tuple(service for service in found if service.selector)
 
     def policies(self) -> tuple[PolicySelector, ...]:
-        found = self._in("", "/apis/networking.k8s.io/v1", "networkpolicies", wire.PolicyObject)
-        standard = tuple(selector for policy in found for selector in policy.selectors())
+        standard = tuple(selector for policy in self._all_or_fresh(resources.POLICIES) for selector in policy)
         return standard + (self._cilium_selectors() or ())
 
     def _cilium_selectors(self) -> tuple[PolicySelector, ...] | None:
@@ -220,7 +281,7 @@ class ApiReader:
         return tuple(sorted({a for each in slices for end in each.endpoints or () for a in end.addresses or ()}))
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
-        return tuple(v.fact() for v in self._in("", "/api/v1", "persistentvolumes", wirescheduling.VolumeObject))
+        return self._all_or_fresh(resources.VOLUMES)
 
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         try:
@@ -243,8 +304,7 @@ class ApiReader:
             yield from self._in("", api, f"{which}webhookconfigurations", wirescheduling.WebhooksObject)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
-        found = self._in("", "/api/v1", "namespaces", wirescheduling.NamedObject)
-        return {each.metadata.name: each.metadata.labels or {} for each in found}
+        return dict(self._all_or_fresh(resources.NAMESPACES))
 
     def autoscaled(self) -> bool:
         path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
@@ -257,7 +317,7 @@ class ApiReader:
     def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
         if (found := self._controller(namespace, controller, kind)) is None:
             return None
-        pod = found.new_pod(kind, _WORKLOADS[kind])
+        pod = found.new_pod(kind, resources.WORKLOAD_VERSIONS[kind])
         return self._check("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", pod, "application/json")
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:
@@ -268,7 +328,7 @@ class ApiReader:
         """Read a controller with the verb `list`, because the generated roles do not grant `get`."""
         query, what = {"fieldSelector": f"metadata.name={name}"}, f"read {kind.lower()} {namespace}/{name}"
         try:
-            found, _ = self._list(_workloads_path(kind, namespace), wire.ControllerObject, query, what)
+            found, _ = self._list(resources.workloads_path(kind, namespace), wire.ControllerObject, query, what)
         except ApiForbidden:
             return None
         return found[0] if found else None
@@ -327,9 +387,17 @@ class ApiReader:
     def pods_of(self, budget: Budget) -> tuple[Pod, ...]:
         if budget.selector is None:
             return ()
+        if self._covers_many_watched_pods(budget):
+            return _covered(budget, self.pods())
         path = f"/api/v1/namespaces/{quote(budget.namespace)}/pods"
         query = _selecting(str(budget.selector))
         return tuple(p.fact() for p in self._list(path, PodObject, query, f"list the pods of PDB {budget.key}")[0])
+
+    def _covers_many_watched_pods(self, budget: Budget) -> bool:
+        view = self._view
+        if view is None or not view.is_watched(resources.PODS):
+            return False
+        return len(_covered(budget, view.last_read((resources.PODS,)))) >= view.limits.namespace
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         api, kind, ours = wireevictions.API, wireevictions.EvictionObject, wireevictions.REQUESTER
@@ -346,7 +414,7 @@ class ApiReader:
         return watch.pods(self._session, since, query, lambda: self._list("/api/v1/pods", PodObject, query, what))
 
     def watch_budgets(self) -> AbstractContextManager[Iterator[Budget]]:
-        return watch.budgets(self._session, self._list_budgets)
+        return watch.budgets(self._session, lambda: self._all_with_version(resources.BUDGETS))
 
     def watch_objects(
         self, path: str, kind: type[watch.O], selector: str = ""
@@ -650,12 +718,9 @@ def _relabeled(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | 
     return metadata
 
 
-def _workloads_path(kind: str, namespace: str = "") -> str:
-    """Return the path that lists the workloads of a kind, in one namespace or in all."""
-    version = _WORKLOADS[kind]
-    root = f"/apis/{version}" if "/" in version else f"/api/{version}"
-    scope = f"/namespaces/{quote(namespace)}" if namespace else ""
-    return f"{root}{scope}/{kind.lower()}s"
+def _covered(budget: Budget, pods: tuple[Pod, ...]) -> tuple[Pod, ...]:
+    neighbors = by_namespace(pods).get(budget.namespace, ())
+    return tuple(neighbors if budget.selector == Selector() else filter(budget.covers, neighbors))
 
 
 def _selecting(selector: str) -> dict[str, str]:

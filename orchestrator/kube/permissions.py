@@ -80,6 +80,15 @@ WITHDRAWAL = (
     *rules(_LIFECYCLE, "evictionrequests", "list delete", flag=_BY_REQUESTS),
     *rules(_LIFECYCLE, "evictions", "list", flag=_BY_REQUESTS),
 )
+#: To keep the view of a large cluster up to date, and to record the availability of workloads.
+VIEW = tuple(
+    replace(rule, verb="watch", optional=True)
+    for rule in (
+        *CONTROLLERS,
+        *(Rule("", kind, "list") for kind in ("nodes", "services", "persistentvolumes", "namespaces")),
+        Rule("networking.k8s.io", "networkpolicies", "list"),
+    )
+)
 DRAIN = (
     *SCHEDULING,
     *CONDITIONS,
@@ -92,6 +101,7 @@ DRAIN = (
     *rules("apps", "daemonsets", "get"),
     *rules("policy", "poddisruptionbudgets", "list watch"),
     *EVENTS,
+    *VIEW,
 )
 
 #: To start new pods elsewhere before the old ones are evicted.
@@ -122,13 +132,8 @@ STORAGE_LAYOUT = (
 DESCHEDULER = rules("batch", "cronjobs", "list", optional=True)
 #: Maintenance waits until these components have a leader.
 LEADERS = ("kube-controller-manager", "kube-scheduler")
-#: To record the availability of workloads, and to check the leaders.
-HEALTH = (
-    *rules("apps", "deployments", "watch", optional=True),
-    *rules("apps", "statefulsets", "watch", optional=True),
-    *rules("apps", "replicasets", "watch", optional=True),
-    *(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name)),
-)
+#: To check the leaders.
+HEALTH = tuple(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name))
 #: To try nodes with a probe pod. Without these, the probe's result is "not checked".
 PROBE = (
     *rules("", "pods", "list create delete", namespace=NAMESPACE, optional=True),

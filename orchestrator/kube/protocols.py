@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, Self
 
 from orchestrator.kube.admission import Refusal
 from orchestrator.kube.model import (
@@ -77,6 +77,12 @@ EvictionAnswer = Evicted | Gone | BudgetExhausted | TryLater | Denied
 
 class KubeReader(Protocol):
     """Reads a cluster."""
+
+    def as_of_now(self) -> Self:
+        """Return a reader for one look at several kinds of objects. Get a new one for the next look.
+
+        Its results may lack changes from after this call. In return, a large cluster's watches are awaited only once.
+        """
 
     def node(self, name: str) -> Node:
         """Read a node. Raise ApiNotFound if there is none."""

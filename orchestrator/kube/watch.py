@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
@@ -79,11 +79,13 @@ class Watch(Generic[T]):
         """Whether the context was left."""
         return self._closed.is_set()
 
-    def events(self, path: str, query: Mapping[str, str]) -> Iterator[WatchEvent]:
+    def events(
+        self, path: str, query: Mapping[str, str], *, timeout_s: int = WATCH_S, silence_s: float = SILENCE_S
+    ) -> Iterator[WatchEvent]:
         """Yield the events of one connection. Raise Expired if the response or an event has the status 410."""
-        asked = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(WATCH_S)}
+        asked = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(timeout_s)}
         try:
-            stream = self._session.stream(path, query=asked, read_timeout_s=WATCH_S + SILENCE_S)
+            stream = self._session.stream(path, query=asked, read_timeout_s=timeout_s + silence_s)
         except ApiError as err:
             if err.status == GONE:
                 raise Expired from err
@@ -186,7 +188,7 @@ def _differences(known: dict[str, Pod], now: dict[str, Pod]) -> Iterator[PodChan
             yield PodChange(pod, gone=False)
 
 
-def budgets(session: Session, relist: Callable[[], tuple[list[BudgetObject], str]]) -> Watch[Budget]:
+def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]) -> Watch[Budget]:
     """Watch all PDBs, beginning with their current state. A deleted PDB is returned without a selector."""
 
     def follow(watch: Watch[Budget]) -> Iterator[Budget]:
@@ -194,7 +196,7 @@ def budgets(session: Session, relist: Callable[[], tuple[list[BudgetObject], str
         for change in _changes(watch, BUDGETS, {}, BudgetObject, relist):
             match change:
                 case Listed(objects):
-                    now = {budget.key: budget for budget in (obj.fact() for obj in objects)}
+                    now = {budget.key: budget for budget in objects}
                     yield from (replace(known[key], selector=None) for key in known.keys() - now.keys())
                     yield from now.values()
                     known = now
@@ -213,9 +215,9 @@ def _changes(
     path: str,
     query: Mapping[str, str],
     kind: type[O],
-    relist: Callable[[], tuple[list[O], str]],
+    relist: Callable[[], tuple[Sequence[T], str]],
     since: str = "",
-) -> Iterator[Change[O]]:
+) -> Iterator[Listed[T] | Changed[O] | Gap]:
     """Yield all changes until the context is left.
 
     `relist` lists the objects, and returns the list's resource version. `since` is the version to start from; with it,

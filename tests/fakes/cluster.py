@@ -801,6 +801,9 @@ class FakeView:
             failed = f"uid-ReplicaSet-{replica_set}" in self._cluster.warnings
             return self._cluster.refusal(namespace) if failed else None
 
+    def as_of_now(self):
+        return self
+
     def recent_reads(self):
         return RecentReads()
 

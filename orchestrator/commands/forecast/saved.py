@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 import msgspec
 
@@ -175,6 +175,9 @@ class ClusterFiles:
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         return ()
+
+    def as_of_now(self) -> Self:
+        return self
 
     def recent_reads(self) -> RecentReads:
         return self._recent

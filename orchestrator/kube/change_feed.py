@@ -1,0 +1,129 @@
+"""The changes to one resource since a list, and the proof that none is missing.
+
+`docs/dev/decisions/0025-one-view-per-run.md` has the reasoning.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from orchestrator.decoding import decoder
+from orchestrator.errors import ApiForbidden, OrchestratorError
+from orchestrator.kube.resources import Resource
+from orchestrator.kube.watch import Expired, Watch
+from orchestrator.kube.wirescheduling import NamedObject
+
+if TYPE_CHECKING:
+    from orchestrator.engine.clock import Clock
+    from orchestrator.kube.session import Session
+
+T = TypeVar("T")
+
+#: The duration of each background watch. Only its punctual end shows that the server was there all along, so it is
+#: shorter than a restore of etcd.
+BACKGROUND_S = 10
+#: The shortest watch that gets a bookmark. Source: k8s.io/apiserver, `pkg/storage/cacher/cache_watcher.go`,
+#: nextBookmarkTime: one is due 2 s before the timeout, unless that moment has passed.
+BOOKMARK_S = 3
+#: A watch that ends this much earlier or later than requested counts as broken.
+EARLY_S, LATE_S = 0.5, 5.0
+
+
+class ChangeFeed(Generic[T]):
+    """Collects changes in the background until the first gap, after which it stays closed. Thread-safe."""
+
+    def __init__(self, session: Session, clock: Clock, resource: Resource[T], version: int) -> None:
+        self.version = version  # all changes up to this resource version have arrived
+        self.closed = False
+        self.forbidden = False
+        self._session = session
+        self._clock = clock
+        self._resource = resource
+        self._changes: dict[str, T | None] = {}
+        self._lock = threading.Lock()
+        self._renewed_at = clock.wall()  # a monotonic clock stops while this machine is suspended
+        self._background = contextlib.ExitStack()
+        versions = self._background.enter_context(Watch(self._watch_repeatedly, session))
+        threading.Thread(target=self._follow, args=(versions,), name=f"view-{resource.plural}", daemon=True).start()
+
+    def close(self) -> None:
+        """Stop watching."""
+        with self._lock:
+            self.closed = True
+            self._background.close()
+
+    def take_changes(self) -> tuple[dict[str, T | None], int]:
+        """Return the changes since the last call, with None for deleted objects, and the version that they reach."""
+        with self._lock:
+            changes, self._changes = self._changes, {}
+            return changes, self.version
+
+    def catch_up(self, read_version: Callable[[], str], patience_s: float) -> bool:
+        """Return True once every change from before this call has arrived; False if that cannot be proven.
+
+        `read_version` returns the resource version of a consistent list. No further watch starts after `patience_s`.
+        """
+        with self._closing_on_failure():
+            known = self.version
+            target = int(read_version())
+            if target < known:  # etcd was restored
+                self.close()
+            end = self._clock.now() + patience_s
+            while self._is_intact() and self.version < target:
+                self._await_version(target)
+                if self._clock.now() >= end:
+                    break
+            return self._is_intact() and self.version >= target
+        return False
+
+    def _is_intact(self) -> bool:
+        if self._clock.wall() - self._renewed_at > BACKGROUND_S + LATE_S:
+            self.close()
+        return not self.closed
+
+    def _await_version(self, target: int) -> None:
+        """Open a second, short watch: the background watch gets its bookmark later, and may be half-open."""
+        with Watch(lambda watch: self._receive(watch, BOOKMARK_S), self._session) as versions:
+            for version in versions:
+                if version >= target:
+                    return
+
+    def _follow(self, versions: Iterator[int]) -> None:
+        with self._closing_on_failure():
+            for _ in versions:
+                pass
+
+    def _watch_repeatedly(self, watch: Watch[int]) -> Iterator[int]:
+        while self._is_intact():
+            self._renewed_at = self._clock.wall()
+            yield from self._receive(watch, BACKGROUND_S)
+
+    def _receive(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:
+        """Record the events of one request, and yield the version after each."""
+        resource, began = self._resource, self._clock.now()
+        query = {"resourceVersion": str(self.version)}
+        for event in watch.events(resource.path, query, timeout_s=timeout_s, silence_s=LATE_S):
+            is_bookmark = event.type == "BOOKMARK"
+            obj = watch.decode(decoder(NamedObject if is_bookmark else resource.wire_type), event.object)
+            version = int(obj.metadata.resource_version)
+            with self._lock:
+                if version > self.version:  # otherwise the other watch was faster
+                    if not is_bookmark:
+                        fact = None if event.type == "DELETED" else resource.convert(obj)
+                        self._changes[resource.name_of(obj.metadata)] = fact
+                    self.version = version
+            yield self.version
+        if self._clock.now() - began < timeout_s - EARLY_S:  # as when the server shuts down
+            self.close()
+
+    @contextlib.contextmanager
+    def _closing_on_failure(self) -> Iterator[None]:
+        """Treat any failure as a gap. If it lasts, the list that follows reports it."""
+        try:
+            yield
+        except (OrchestratorError, Expired, ValueError) as err:  # ValueError: a version is not a number
+            self.forbidden |= isinstance(err, ApiForbidden)
+            self.close()

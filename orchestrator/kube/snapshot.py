@@ -1,0 +1,128 @@
+"""The objects of one kind at one moment, with indexes that the next snapshot inherits. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from functools import cache
+from operator import attrgetter
+from typing import Any, Generic, Self, TypeVar
+
+T = TypeVar("T")
+K = TypeVar("K", bound=Hashable)
+
+_NAMESPACE, _NODE = attrgetter("namespace"), attrgetter("node")
+
+
+class _Index(Generic[K, T]):
+    """Objects grouped by a key. An update copies only the groups that change."""
+
+    def __init__(self, key: Callable[[T], K | None]) -> None:
+        self._key = key
+        self._members: dict[K, dict[str, T]] = {}
+        self.groups: dict[K, tuple[T, ...]] = {}
+
+    def updated(self, before: Mapping[str, T], changes: Mapping[str, T | None]) -> _Index[K, T]:
+        changed: dict[K, dict[str, T]] = {}
+
+        def members_of(group: K) -> dict[str, T]:
+            if group not in changed:
+                changed[group] = self._members.get(group, {}).copy()
+            return changed[group]
+
+        for name, new in changes.items():
+            if name in before and (group := self._key(before[name])) is not None:
+                del members_of(group)[name]
+            if new is not None and (group := self._key(new)) is not None:
+                members_of(group)[name] = new
+        index = _Index(self._key)
+        index._members, index.groups = self._members | changed, self.groups.copy()
+        for group, members in changed.items():
+            if members:
+                index.groups[group] = tuple(members.values())
+            else:
+                del index._members[group], index.groups[group]
+        return index
+
+
+class Snapshot(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
+    """A tuple for which `grouped` does not have to look at every object."""
+
+    by_name: dict[str, T]
+    _indexes: dict[Hashable, _Index[Any, T]]
+
+    @classmethod
+    def of(cls, by_name: dict[str, T]) -> Self:
+        """Return a snapshot of these objects. The dictionary must not change afterward."""
+        snapshot = cls(by_name.values())
+        snapshot.by_name, snapshot._indexes = by_name, {}
+        return snapshot
+
+    def updated(self, changes: Mapping[str, T | None], *, sort: bool = False) -> Self:
+        """Return the next snapshot. None stands for a deleted object. `sort` keeps the objects in order of name."""
+        if not changes:
+            return self
+        by_name = self.by_name.copy()
+        for name, new in changes.items():
+            if new is None:
+                by_name.pop(name, None)
+            else:
+                by_name[name] = new
+        if sort and not changes.keys() <= self.by_name.keys():
+            by_name = {name: by_name[name] for name in sorted(by_name)}
+        snapshot = self.of(by_name)
+        for key, index in self._indexes.copy().items():  # another thread may add one
+            snapshot._indexes[key] = index.updated(self.by_name, changes)  # noqa: SLF001  of this class
+        return snapshot
+
+    def groups(self, key: Callable[[T], K | None]) -> Mapping[K, tuple[T, ...]]:
+        """Return the index for `key`, which is built on first use."""
+        if key not in self._indexes:
+            self._indexes[key] = _Index(key).updated({}, self.by_name)
+        return self._indexes[key].groups
+
+
+def grouped(objects: Iterable[T], key: Callable[[T], K | None]) -> Mapping[K, Collection[T]]:
+    """Group objects by a key, and leave out those whose key is None.
+
+    A snapshot keeps an index for each `key`, so pass a module-level function that depends only on the object.
+    """
+    if isinstance(objects, Snapshot):
+        return objects.groups(key)
+    groups = defaultdict(list)
+    for each in objects:
+        if (group := key(each)) is not None:
+            groups[group].append(each)
+    return dict(groups)
+
+
+def having(objects: Iterable[T], predicate: Callable[[T], bool]) -> Collection[T]:
+    """Return the objects for which a module-level function returns True."""
+    return grouped(objects, _only_if(predicate)).get(True, ())
+
+
+@cache
+def _only_if(predicate: Callable[[T], bool]) -> Callable[[T], bool | None]:
+    return lambda each: predicate(each) or None
+
+
+def by_namespace(objects: Iterable[T]) -> Mapping[str, Collection[T]]:
+    """Group objects by their namespace."""
+    return grouped(objects, _NAMESPACE)
+
+
+def in_namespaces(objects: Iterable[T], namespaces: Iterable[str]) -> list[T]:
+    """Return the objects of some namespaces."""
+    groups = by_namespace(objects)
+    return [each for namespace in sorted(set(namespaces)) for each in groups.get(namespace, ())]
+
+
+def by_node(pods: Iterable[T]) -> Mapping[str, Collection[T]]:
+    """Group pods by their node."""
+    return grouped(pods, _NODE)
+
+
+def on_nodes(pods: Iterable[T], nodes: Iterable[str]) -> list[T]:
+    """Return the pods of some nodes."""
+    groups = by_node(pods)
+    return [pod for node in sorted(set(nodes)) for pod in groups.get(node, ())]
