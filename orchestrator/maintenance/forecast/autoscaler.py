@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from orchestrator.kube.model import Deployment, Node
+from orchestrator.kube.snapshot import having
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 
@@ -13,8 +15,17 @@ _DEPLOYMENTS = ("cluster-autoscaler", "karpenter")
 
 def has_autoscaler(facts: ClusterFacts) -> bool:
     """Return whether the Cluster Autoscaler or Karpenter runs."""
-    deployed = any(each.replicas and each.name.endswith(_DEPLOYMENTS) for each in facts.deployments)
-    return facts.autoscaled or deployed or any(_KARPENTER in node.labels for node in facts.nodes)
+    return facts.autoscaled or bool(
+        having(facts.deployments, _is_autoscaler) or having(facts.nodes, _is_from_karpenter)
+    )
+
+
+def _is_autoscaler(deployment: Deployment) -> bool:
+    return deployment.replicas > 0 and deployment.name.endswith(_DEPLOYMENTS)
+
+
+def _is_from_karpenter(node: Node) -> bool:
+    return _KARPENTER in node.labels
 
 
 def may_add_node(unfit: scheduler.Unfit) -> bool:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.snapshot import grouped, on_nodes
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, judge
 from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, workload_name
@@ -55,7 +56,7 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     lookup = Lookup(with_new_nodes(facts, stages))
     nodes = tuple(dict.fromkeys(node for stage in stages for node in stage.drained))
     selector = parse_selector("--pod-selector", flags.pod_selector)
-    pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ()) if selector.holds(pod.labels)]
+    pods = [pod for node in nodes for pod in lookup.pods_on[node] if selector.holds(pod.labels)]
     judged = {pod.key: _judge(lookup, pod, flags) for pod in pods}
     rules = MoveRules(lookup, flags)
     removals = {p.key: _removal(lookup, p, flags, rules) for p in pods if not _stays(judged[p.key])}
@@ -88,7 +89,7 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
 
 def _unmatched(facts: ClusterFacts, flags: DrainParams) -> list[str]:
     """Point out values of `--interrupt` that are probably misspelled."""
-    known = set(map(workload_name, facts.pods)) if flags.interrupt else set()
+    known = grouped(facts.pods, workload_name) if flags.interrupt else {}
     return [f"--interrupt {name} matches no workload" for name in flags.interrupt if name not in known]
 
 
@@ -113,8 +114,8 @@ def _judge(lookup: Lookup, pod: Pod, flags: DrainParams) -> PodVerdict:
 
 def _overdue(lookup: Lookup, nodes: set[str], flags: DrainParams) -> Iterator[Pod]:
     """Yield the pods that should have terminated a while ago, and for which the drain waits."""
-    for pod in lookup.facts.pods:
-        if pod.deleting_since is not None and pod.node in nodes:
+    for pod in on_nodes(lookup.facts.pods, nodes):
+        if pod.deleting_since is not None:
             late = lookup.facts.now - pod.deleting_since > pod.deletion_grace_s + _LATE_S
             if late and not _stays(_judge(lookup, pod, flags)):
                 yield pod
@@ -174,18 +175,10 @@ def _refused(impact: PodImpact, judged: PodVerdict) -> PodImpact:
 
 def _lose_volumes(lookup: Lookup, removed: set[str], found: _ByApplication) -> None:
     """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
-    users = {
-        volume.name: pod
-        for node in removed
-        for pod in lookup.pods_on.get(node, ())
-        for volume in lookup.volumes_of(pod)
-    }
+    users = {volume.name: pod for node in removed for pod in lookup.pods_on[node] for volume in lookup.volumes_of(pod)}
     # Source: Kubernetes documentation, "Generic ephemeral volumes": the PVC is named POD-VOLUME.
     ephemeral = {
-        f"{pod.key}-{name}"
-        for node in removed
-        for pod in lookup.pods_on.get(node, ())
-        for name in pod.ephemeral_volumes
+        f"{pod.key}-{name}" for node in removed for pod in lookup.pods_on[node] for name in pod.ephemeral_volumes
     }
     for volume in lookup.facts.volumes if removed else ():
         if volume.claim in ephemeral:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import copy
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from dataclasses import dataclass
-from functools import cached_property
-from typing import Generic, TypeVar
+from functools import cache, cached_property
+from operator import attrgetter
+from typing import Any, Generic, TypeVar
 
 from orchestrator.kube.model import (
     Budget,
     Deployment,
+    Node,
     PersistentVolume,
     Pod,
     PolicySelector,
@@ -21,22 +24,63 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.scheduling import NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
+from orchestrator.kube.snapshot import by_namespace, by_node, grouped, having
 from orchestrator.kube.workloads import LISTED, ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import application, deployment_of, original_labels
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 
 T = TypeVar("T")
+K = TypeVar("K")
 
 #: The label that the API server gives each namespace.
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
 #: A pod that became ready later than this after its creation was restarted, or failed its probe in the meantime.
 _LONGEST_START_S = 1800.0
+#: Checking this many pods is cheaper than indexing the whole cluster by a label.
+_FEW_PODS = 100
+
+_CLAIM, _IS_CORDONED = attrgetter("claim"), attrgetter("unschedulable")
+_NAME, _IDENTITY = attrgetter("namespace", "name"), attrgetter("namespace", "kind", "name")
+
+
+def _is_active(pod: Pod) -> bool:
+    return not pod.finished and pod.deleting_since is None
+
+
+def _application_if_active(pod: Pod) -> ApplicationKey | None:
+    return application(pod) if _is_active(pod) else None
+
+
+def _priority_if_active(pod: Pod) -> int | None:
+    return pod.scheduling.priority if _is_active(pod) else None
+
+
+def _repelled_namespace(pod: Pod) -> str | None:
+    """Return the namespace that the pod's anti-affinity is about: its own, "" for others too, or None without any."""
+    terms = pod.scheduling.anti_affinity
+    if not terms or not _is_active(pod):
+        return None
+    return "" if any(term.namespaces or term.namespace_selector is not None for term in terms) else pod.namespace
+
+
+@cache
+def _node_label(key: str) -> Callable[[Node], str | None]:
+    return lambda node: node.name if key == NODE_NAME else node.labels.get(key)
+
+
+@cache
+def _pod_label(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[str, str] | None]:
+    return lambda pod: (pod.namespace if namespaced else "", pod.labels[key]) if key in pod.labels else None
 
 
 def _anchors(selector: Selector) -> Iterator[tuple[str, Sequence[str]]]:
     """Yield each label that the selector requires, with the values that it accepts."""
     yield from ((key, (value,)) for key, value in selector.labels.items())
     yield from ((each.key, each.values) for each in selector.expressions if each.operator == "In")
+
+
+def _last(things: Collection[T]) -> T | None:
+    return [*things][-1] if things else None
 
 
 def _length(lists: Iterable[Sized]) -> int:
@@ -72,22 +116,28 @@ class BySelector(Generic[T]):
         return [thing for found in lists for selector, thing in found if selector.holds(labels)]
 
 
-class ByLabel(Generic[T]):
-    """Things with labels, found by a selector."""
+def _candidates(selector: Selector, with_label: Callable[[str, str], Collection[T]], every: Collection[T]) -> list[T]:
+    """Return few things, among which are all that the selector selects."""
+    choices = ([with_label(key, value) for value in dict.fromkeys(values)] for key, values in _anchors(selector))
+    return [thing for found in min(choices, key=_length, default=[every]) for thing in found]
 
-    def __init__(self, things: Iterable[tuple[Mapping[str, str], T]]) -> None:
-        self._all: list[T] = []
-        self._found: dict[tuple[str, str], list[T]] = defaultdict(list)
-        for labels, thing in things:
-            self._all.append(thing)
-            for label in labels.items():
-                self._found[label].append(thing)
 
-    def candidates(self, selector: Selector) -> Sequence[T]:
-        """Return few things, among which are all that the selector selects."""
-        choices = ([self._found.get((key, v), ()) for v in dict.fromkeys(values)] for key, values in _anchors(selector))
-        lists = min(choices, key=_length, default=[self._all])
-        return lists[0] if len(lists) == 1 else [thing for found in lists for thing in found]
+class Lazy(Generic[K, T]):
+    """Values that are computed when they are first looked up."""
+
+    def __init__(self, compute: Callable[[K], T]) -> None:
+        self._compute = compute
+        self._values: dict[K, T] = {}
+
+    def __getitem__(self, key: K) -> T:
+        if key not in self._values:
+            self._values[key] = self._compute(key)
+        return self._values[key]
+
+
+def _selectors_by_namespace(things: Iterable[T], selector: Callable[[T], Selector | None]) -> Lazy[str, BySelector[T]]:
+    groups = by_namespace(things)
+    return Lazy(lambda where: BySelector((where, selector(each), each) for each in groups.get(where, ())))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -103,13 +153,19 @@ class Tally:
 
     def __init__(self, domain_of: Callable[[str], str | None], nodes: Iterable[str]) -> None:
         """Count one for each of the `nodes`. `domain_of` returns None for a node that does not count."""
-        self._domain_of = domain_of
+        self.domain_of = domain_of
         self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # none is 0
         self._levels = Counter(self.counts.values())  # how many domains have each number
 
+    def copy(self) -> Tally:
+        """Return a tally that changes independently."""
+        other = copy.copy(self)
+        other.counts, other._levels = self.counts.copy(), self._levels.copy()  # noqa: SLF001  of this class
+        return other
+
     def add(self, node: str, times: int) -> None:
         """Add to the number of the node's domain."""
-        if (domain := self._domain_of(node)) is not None:
+        if (domain := self.domain_of(node)) is not None:
             self._levels[self.counts[domain]] -= 1
             self.counts[domain] += times
             self._levels[self.counts[domain]] += 1
@@ -123,31 +179,46 @@ class Tally:
 
 
 class Lookup:
-    """The facts of a cluster, with indexes. Pods that have finished or are terminating do not count."""
+    """The facts of a cluster, with indexes. Pods that have finished or are terminating do not count.
+
+    A run makes one for each drain. So it looks only at the nodes and namespaces that it is asked about, and finds them
+    with `grouped`, whose indexes outlive it.
+    """
 
     def __init__(self, facts: ClusterFacts) -> None:
         self.facts = facts
-        self.nodes = {node.name: node for node in facts.nodes}
-        self.labels = {node.name: {**node.labels, NODE_NAME: node.name} for node in facts.nodes}
-        self.pods = [pod for pod in facts.pods if not pod.finished and pod.deleting_since is None]
-        self.pods_on: dict[str, list[Pod]] = defaultdict(list)
-        for pod in self.pods:
-            self.pods_on[pod.node].append(pod)
-        self.lowest_priority = min((pod.scheduling.priority for pod in self.pods), default=0)
-        self.volumes = {volume.claim: volume for volume in facts.volumes}
-        self._nodes = ByLabel((labels, name) for name, labels in self.labels.items())
-        self._budgets = BySelector((budget.namespace, budget.selector, budget) for budget in facts.budgets)
-        self._by_label: dict[str, ByLabel[Pod]] = {}  # of the namespaces that were looked at; "" for all
+        nodes = self.nodes = {node.name: node for node in facts.nodes}
+        placed = by_node(facts.pods)
+        self.labels: Lazy[str, dict[str, str]] = Lazy(lambda name: {**nodes[name].labels, NODE_NAME: name})
+        self.pods_on: Lazy[str, list[Pod]] = Lazy(lambda node: [*filter(_is_active, placed.get(node, ()))])
+        self.cordoned = frozenset(node.name for node in having(facts.nodes, _IS_CORDONED))
+        self.domains: dict[object, Tally] = {}  # for `Scheduler`: the nodes in each domain before anything changes
+        self._nodes_by: Lazy[Any, Mapping[Any, Collection[Node]]] = Lazy(lambda key: grouped(facts.nodes, key))
+        self._pods_by: Lazy[Any, Mapping[Any, Collection[Pod]]] = Lazy(lambda key: grouped(facts.pods, key))
+        self._volumes = grouped(facts.volumes, _CLAIM)
+        self._budgets = _selectors_by_namespace(facts.budgets, lambda budget: budget.selector)
+        self._services = _selectors_by_namespace(facts.services, lambda service: Selector(service.selector))
+        self._adopters = _selectors_by_namespace(
+            facts.workloads, lambda w: None if w.kind == "Deployment" else w.selector
+        )
+        self._node_candidates: dict[str, Sequence[str]] = {}
         self._groups: dict[tuple[str, str, str], PodGroup] = {}
-        self._workloads = {ApplicationKey(w.namespace, w.kind, w.name): w for w in facts.workloads}
-        self._deployments = {(each.namespace, each.name): each for each in facts.deployments}
+        self._repelling: dict[str, BySelector[tuple[PodTerm, PodGroup]]] = {}
+        self._workloads = grouped(facts.workloads, _IDENTITY)
+        self._deployments = grouped(facts.deployments, _NAME)
 
     # ---- nodes and volumes -------------------------------------------------------------------------------------------
 
     def candidates(self, terms: Sequence[Selector]) -> Sequence[str]:
         """Return few nodes, among which are all that match one of the terms."""
-        lists = [self._nodes.candidates(term) for term in terms]
-        return lists[0] if len(lists) == 1 else [*dict.fromkeys(name for found in lists for name in found)]
+        same = repr(terms)
+        if same not in self._node_candidates:
+            found = (node for term in terms for node in _candidates(term, self._nodes_with, self.facts.nodes))
+            self._node_candidates[same] = [*dict.fromkeys(node.name for node in found)]
+        return self._node_candidates[same]
+
+    def _nodes_with(self, key: str, value: str) -> Collection[Node]:
+        return self._nodes_by[_node_label(key)].get(value, ())
 
     def matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
         """Return whether the node matches one of the terms. None means any node."""
@@ -157,15 +228,19 @@ class Lookup:
         """Return whether the pod's node selector and node affinity allow the node."""
         return pod.node_selector.items() <= self.labels[node].items() and self.matches(pod.scheduling.node_terms, node)
 
+    def volume(self, namespace: str, claim: str) -> PersistentVolume | None:
+        """Return the volume of a PVC, if it is known."""
+        return _last(self._volumes.get(f"{namespace}/{claim}", ()))
+
     def volumes_of(self, pod: Pod) -> list[PersistentVolume]:
         """Return the volumes of the pod's PVCs, as far as they are known."""
-        return [volume for claim in pod.claims if (volume := self.volumes.get(f"{pod.namespace}/{claim}"))]
+        return [volume for claim in pod.claims if (volume := self.volume(pod.namespace, claim))]
 
     def host_paths(self, pod: Pod) -> list[str]:
         """Return the directories of its node that the pod writes to, and that do not keep it on the node."""
         found = []
         for storage in pod.storage:
-            volume = self.volumes.get(f"{pod.namespace}/{storage.name}") if storage.kind is StorageKind.CLAIM else None
+            volume = self.volume(pod.namespace, storage.name) if storage.kind is StorageKind.CLAIM else None
             if storage.kind is StorageKind.HOST_PATH:
                 found.append(f"hostPath {storage.name}")
             # Source: "Persistent Volumes", "Access Modes": ReadWriteMany does not make a hostPath volume shared.
@@ -187,20 +262,31 @@ class Lookup:
     # ---- pods --------------------------------------------------------------------------------------------------------
 
     @cached_property
-    def _in_namespace(self) -> Mapping[str, list[Pod]]:
-        found: dict[str, list[Pod]] = defaultdict(list)
-        for pod in self.pods:
-            found[pod.namespace].append(pod)
-        return found
+    def pods(self) -> list[Pod]:
+        """All pods."""
+        return [*filter(_is_active, self.facts.pods)]
+
+    @cached_property
+    def lowest_priority(self) -> int:
+        """The lowest priority of any pod."""
+        return min(grouped(self.facts.pods, _priority_if_active), default=0)
+
+    @cached_property
+    def _in_namespace(self) -> Mapping[str, Collection[Pod]]:
+        return by_namespace(self.facts.pods)
 
     def selected(self, selector: Selector | None, namespace: str = "") -> list[Pod]:
         """Return the pods that a selector selects in a namespace; "" for all."""
         if selector is None:
             return []
-        if namespace not in self._by_label:
-            pods = self._in_namespace[namespace] if namespace else self.pods
-            self._by_label[namespace] = ByLabel((pod.labels, pod) for pod in pods)
-        return [pod for pod in self._by_label[namespace].candidates(selector) if selector.holds(pod.labels)]
+
+        def with_label(key: str, value: str) -> Collection[Pod]:
+            return self._pods_by[_pod_label(key, namespaced=bool(namespace))].get((namespace, value), ())
+
+        pods = self._in_namespace.get(namespace, ()) if namespace else self.facts.pods
+        if len(pods) > _FEW_PODS:
+            pods = _candidates(selector, with_label, pods)
+        return [pod for pod in pods if selector.holds(pod.labels) and _is_active(pod)]
 
     def namespace(self, name: str) -> Mapping[str, str]:
         """Return the labels of a namespace."""
@@ -223,45 +309,40 @@ class Lookup:
             self._groups[same] = PodGroup(topology_key, pods)
         return self._groups[same]
 
-    @cached_property
-    def _repelling(self) -> BySelector[tuple[PodTerm, PodGroup]]:
-        """Each term of anti-affinity, with the pods that have it."""
+    def _anti_affinity_terms(self, namespace: str) -> BySelector[tuple[PodTerm, PodGroup]]:
+        """Return the terms of the pods with this `_repelled_namespace`, each with the pods that have it."""
+        if namespace in self._repelling:
+            return self._repelling[namespace]
         found: dict[tuple[str, str], tuple[PodTerm, PodGroup]] = {}
-        for pod in self.pods:
+        for pod in self._pods_by[_repelled_namespace].get(namespace, ()):
             for term in pod.scheduling.anti_affinity:
                 _, group = found.setdefault((repr(term), pod.namespace), (term, PodGroup(term.topology_key, [])))
                 group.pods.append(pod)
-        return BySelector(
+        self._repelling[namespace] = BySelector(
             (where, term.selector, (term, group))
             for term, group in found.values()
             for where in _namespaces(term, group.pods[0])
         )
+        return self._repelling[namespace]
 
     def repelling(self, pod: Pod) -> list[PodGroup]:
         """Return the pods that do not share a domain with `pod`, by their rules or its own."""
-        theirs = (group for term, group in self._repelling.selecting(pod) if self.in_term(term, group.pods[0], pod))
+        terms = (each for where in (pod.namespace, "") for each in self._anti_affinity_terms(where).selecting(pod))
+        theirs = (group for term, group in terms if self.in_term(term, group.pods[0], pod))
         own = (self.group(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
         return [group for group in (*theirs, *own) if group.pods]
 
     def budgets_of(self, pod: Pod) -> list[Budget]:
         """Return the PDBs that cover the pod."""
-        return self._budgets.selecting(pod)
+        return self._budgets[pod.namespace].selecting(pod)
 
     def services_of(self, pod: Pod) -> list[Service]:
         """Return the Services that select the pod, or did before its move."""
-        return self._services.matching(pod.namespace, original_labels(pod))
-
-    @cached_property
-    def _services(self) -> BySelector[Service]:
-        return BySelector((each.namespace, Selector(each.selector), each) for each in self.facts.services)
+        return self._services[pod.namespace].matching(pod.namespace, original_labels(pod))
 
     def adopters(self, namespace: str, labels: Mapping[str, str]) -> list[Workload]:
         """Return the controllers that would adopt a pod with these labels. Deployments adopt only ReplicaSets."""
-        return self._adopters.matching(namespace, labels)
-
-    @cached_property
-    def _adopters(self) -> BySelector[Workload]:
-        return BySelector((w.namespace, w.selector, w) for w in self.facts.workloads if w.kind != "Deployment")
+        return self._adopters[namespace].matching(namespace, labels)
 
     def policies_about(self, key: str, namespace: str) -> list[PolicySelector]:
         """Return the selectors of NetworkPolicies that use this label, and can select pods of the namespace."""
@@ -277,21 +358,17 @@ class Lookup:
 
     # ---- workloads ------------------------------------------------------------------------------------------------
 
-    @cached_property
-    def members(self) -> Mapping[ApplicationKey, list[Pod]]:
-        """The pods of each workload."""
-        found: dict[ApplicationKey, list[Pod]] = defaultdict(list)
-        for pod in self.pods:
-            found[application(pod)].append(pod)
-        return found
+    def members(self, identity: ApplicationKey) -> Collection[Pod]:
+        """Return the pods of a workload."""
+        return self._pods_by[_application_if_active].get(identity, ())
 
     @cached_property
     def webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:
         """The webhooks for which each workload is the only backend."""
-        services = {(service.namespace, service.name): service for service in self.facts.services}
+        services = grouped(self.facts.services, _NAME)
         found: dict[ApplicationKey, list[Webhook]] = {}
         for webhook in self.facts.webhooks:
-            if service := services.get((webhook.namespace, webhook.service)):
+            for service in services.get((webhook.namespace, webhook.service), ()):
                 pods = self.selected(Selector(service.selector), webhook.namespace)
                 if len(serving := {application(pod) for pod in pods if pod.ready}) == 1:
                     found.setdefault(serving.pop(), []).append(webhook)
@@ -299,11 +376,11 @@ class Lookup:
 
     def workload(self, pod: Pod) -> Workload | None:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
-        return self._workloads.get(application(pod))
+        return _last(self._workloads.get(_IDENTITY(application(pod)), ()))
 
     def deployment(self, pod: Pod) -> Deployment | None:
         """Return how the pod's Deployment replaces pods; None if there is none, or it was not read."""
-        return self._deployments.get((pod.namespace, deployment_of(pod)))
+        return _last(self._deployments.get((pod.namespace, deployment_of(pod)), ()))
 
     def operator(self, pod: Pod) -> str:
         """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""
@@ -314,6 +391,6 @@ class Lookup:
 
     def start_s(self, identity: ApplicationKey) -> float | None:
         """Return how long the quickest pod of a workload took to become ready; None if unknown."""
-        times = (pod.ready_since - pod.created for pod in self.members[identity] if pod.ready and pod.ready_since)
+        times = (pod.ready_since - pod.created for pod in self.members(identity) if pod.ready and pod.ready_since)
         # The API has whole seconds, and a gap of 0 would mean that no pod is missing.
         return min((max(1.0, took) for took in times if 0 <= took <= _LONGEST_START_S), default=None)

@@ -100,7 +100,7 @@ class MoveRules:
     def _of_node(self, pod: Pod) -> Iterator[str]:
         """Yield what ties the pod to its node."""
         for claim in pod.claims:
-            volume = self._lookup.volumes.get(f"{pod.namespace}/{claim}")
+            volume = self._lookup.volume(pod.namespace, claim)
             if volume is None or not volume.shared:
                 yield f"only one node can mount its volume {claim}"
         for storage in pod.storage:

@@ -39,7 +39,7 @@ def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False)
     """Forecast the loss of nodes: without help, or with `fenced` after `orchestrator node lost`."""
     lost = set(nodes)
     lookup = Lookup(replace(facts, nodes=tuple(replace(n, ready=False) if n.name in lost else n for n in facts.nodes)))
-    pods = [pod for node in nodes for pod in lookup.pods_on.get(node, ())]
+    pods = [pod for node in nodes for pod in lookup.pods_on[node]]
     loss = _Loss(lookup, lost, fenced=fenced)
     known = {pod.key: loss.without_new_pod(pod) for pod in pods}
     removals = {key: Removal.EVICTED for key, impact in known.items() if impact is None}
@@ -105,7 +105,7 @@ class _Loss:
         return replace(self._impact(pod, verdict, why, remedy), returns=True)
 
     def _serves_elsewhere(self, pod: Pod) -> bool:
-        return any(other.ready and other.node not in self._lost for other in self._lookup.members[application(pod)])
+        return any(other.ready and other.node not in self._lost for other in self._lookup.members(application(pod)))
 
     def without_new_pod(self, pod: Pod) -> PodImpact | None:
         """Return the impact on a pod that gets no new pod on another node; None if it gets one."""
@@ -118,7 +118,7 @@ class _Loss:
             return self._returning(pod, Verdict.DOWN, why)
         if identity.kind == "Pod":
             return self._impact(pod, Verdict.LOST, "it has no controller, so nothing would recreate it")
-        together = sum(other.node in self._lost for other in lookup.members[identity])
+        together = sum(other.node in self._lost for other in lookup.members(identity))
         if rule := job_fails(lookup, pod, together, disrupted=True):
             return self._impact(pod, Verdict.LOST, f"the Job fails without this pod ({rule})")
         if any(lookup.disk_of(volume) == pod.node for volume in lookup.volumes_of(pod)):

@@ -69,7 +69,7 @@ class Scheduler:
     def __init__(self, lookup: Lookup, absent: Iterable[str] = ()) -> None:
         self._lookup = lookup
         self._absent = set(absent)  # nodes that have yet to join, or were removed
-        self._cordoned = {node.name for node in lookup.facts.nodes if node.unschedulable}
+        self._cordoned = set(lookup.cordoned)
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
         self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
         self._free: dict[str, dict[str, float]] = {}
@@ -238,13 +238,13 @@ class Scheduler:
 
     def _pods_on(self, node: str) -> dict[str, Pod]:
         if node not in self._pods:
-            self._pods[node] = {pod.key: pod for pod in self._lookup.pods_on.get(node, ())}
+            self._pods[node] = {pod.key: pod for pod in self._lookup.pods_on[node]}
         return self._pods[node]
 
     def _free_on(self, node: str) -> dict[str, float]:
         if node not in self._free:
             self._free[node] = dict(self._lookup.nodes[node].allocatable)
-            for pod in self._lookup.pods_on.get(node, ()):
+            for pod in self._lookup.pods_on[node]:
                 _add(self._free[node], pod, -1)
         return self._free[node]
 
@@ -266,8 +266,25 @@ class Scheduler:
         return self._tallies[group, rule]
 
     def _count(self, key: str, counts: Callable[[str], bool], nodes: Iterable[str]) -> Tally:
-        labels = self._lookup.labels
-        return Tally(lambda node: labels[node].get(key) if counts(node) else None, nodes)
+        return Tally(self._domain_of(key, counts), nodes)
+
+    def _domain_of(self, key: str, counts: Callable[[str], bool]) -> Callable[[str], str | None]:
+        nodes = self._lookup.nodes
+        return lambda node: nodes[node].labels.get(key) if counts(node) else None
+
+    def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
+        """Return the number of nodes in each domain. Simulations share one count, and recount what they changed."""
+        lookup, key, rule = self._lookup, constraint.topology_key, _counted_nodes(pod, constraint)
+        if rule not in lookup.domains:
+            lookup.domains[rule] = self._count(key, Scheduler(lookup).counted_by(pod, constraint), lookup.nodes)
+        tally = lookup.domains[rule].copy()
+        changed = self._absent | (self._cordoned ^ lookup.cordoned)
+        for node in changed:
+            tally.add(node, -1)
+        tally.domain_of = self._domain_of(key, self.counted_by(pod, constraint))
+        for node in changed - self._absent:
+            tally.add(node, 1)
+        return tally
 
     def _anti_affinity(self, repelling: Sequence[PodGroup]) -> _Filter:
         taken, labels = [(group.topology_key, self._tally(group).counts) for group in repelling], self._lookup.labels
@@ -291,19 +308,21 @@ class Scheduler:
             own = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
             selector = Selector({**selector.labels, **own}, selector.expressions)
         others = self._lookup.group(key, (PodTerm(key, selector if selector != Selector() else None),), pod)
-        rule, counts = _counted_nodes(pod, constraint), partial(self._counts, pod, constraint)
+        rule, counts = _counted_nodes(pod, constraint), self.counted_by(pod, constraint)
         if rule not in self._domains:
-            self._domains[rule] = self._count(key, counts, (n for n in self._lookup.nodes if n not in self._absent))
+            self._domains[rule] = self._count_nodes(pod, constraint)
         pods, domains = self._tally(others, rule, counts), len(self._domains[rule].counts)
         least = pods.least if len(pods.counts) == domains >= constraint.min_domains else 0
         most = least + constraint.max_skew - (selector is not None and selector.holds(pod.labels))
         return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= most else SPREAD
 
-    def _counts(self, pod: Pod, constraint: Spread, node: str) -> bool:
-        """Return whether the node counts for the constraint. By default a cordoned or tainted one does."""
-        return (
-            all(each.topology_key in self._lookup.labels[node] for each in pod.scheduling.spread)
-            and (not constraint.honors_affinity or self._lookup.selects(pod, node))
+    def counted_by(self, pod: Pod, constraint: Spread) -> Callable[[str], bool]:
+        """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
+        lookup, keys = self._lookup, {each.topology_key for each in pod.scheduling.spread}
+        selects = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
+        return lambda node: (
+            keys <= lookup.nodes[node].labels.keys()
+            and (not selects or lookup.selects(pod, node))
             and not (constraint.honors_taints and self._kept_off(pod, node))
         )
 

@@ -68,6 +68,8 @@ class Departure:
 def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterFacts:
     """Add the nodes that will join. Each is like the node that it replaces, with the pods of its DaemonSets."""
     old = {name for stage in stages for name in stage.replaced}
+    if not old:
+        return facts
     nodes = [
         replace(
             node,
@@ -101,7 +103,7 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
     drains = [stage.drained for stage in stages if stage.drained]
     if len(drains) != 1 or any(stage.replaced for stage in stages):
         return False
-    pods = [pod for node in drains[0] for pod in lookup.pods_on.get(node, ()) if pod.key in removals]
+    pods = [pod for node in drains[0] for pod in lookup.pods_on[node] if pod.key in removals]
     scheduler, total = Scheduler(lookup), {PODS: float(len(pods))}
     for node in {*drains[0], *(node for stage in stages for node in stage.cordoned)}:
         scheduler.set_cordoned(node, cordoned=True)
@@ -179,11 +181,11 @@ class _Simulation:
         ready = Counter(application(pod) for pod, _ in places.values() if pod.ready)
         alone = {
             identity: not any(
-                p.ready and p.key not in places and scheduler.node_of(p) for p in lookup.members[identity]
+                p.ready and p.key not in places and scheduler.node_of(p) for p in lookup.members(identity)
             )
             for identity in ready
         }
-        exposed = {identity for identity in ready if not any(map(self._stays_ready, lookup.members[identity]))}
+        exposed = {identity for identity in ready if not any(map(self._stays_ready, lookup.members(identity)))}
         found = []
         for pod, node in places.values():
             # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, Self
 
 import msgspec
 
@@ -28,6 +28,7 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.recent import NODES, RecentReads
+from orchestrator.kube.snapshot import on_nodes
 from orchestrator.kube.workloads import ApplicationKey, of_daemon_set, replicated
 from orchestrator.maintenance.drain_rules.handling import Handling
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
@@ -66,6 +67,7 @@ class ReplacementSource(Protocol):
 class FactSource(ReplacementSource, Protocol):
     """A cluster, or files that were saved from one. `kube.protocols.KubeReader` describes the methods."""
 
+    def as_of_now(self) -> Self: ...
     def pods(self) -> tuple[Pod, ...]: ...
     def budgets(self) -> tuple[Budget, ...]: ...
     def services(self, namespace: str) -> tuple[Service, ...]: ...
@@ -103,11 +105,12 @@ def survey(source: FactSource, stages: Sequence[NodeStage], flags: DrainParams, 
     def make() -> DrainSurvey:
         drained = {node for stage in stages for node in stage.drained}
         removed = any(stage.removed for stage in stages)
-        facts = _read(source, recent, now, drained=drained, removed=removed)
-        asked = any(pod.responders and pod.node in drained for pod in facts.pods)
+        current = source.as_of_now()
+        facts = _read(current, recent, now, drained=drained, removed=removed)
+        asked = any(pod.responders for pod in on_nodes(facts.pods, drained))
         requests = flags.eviction_requests and not flags.disable_eviction and asked and _serves_requests(source)
         effective = msgspec.structs.replace(flags, eviction_requests=requests)
-        facts = _with_move_checks(source, recent, facts, drained, effective)
+        facts = _with_move_checks(current, recent, facts, drained, effective)
         known = {node.name for node in facts.nodes}  # without those that join
         return DrainSurvey(facts, drains.forecast(facts, [stage.among(known) for stage in stages], effective))
 
@@ -169,7 +172,7 @@ def read_facts(source: FactSource, now: float, *, drained: Collection[str], remo
 
     Volumes are read only if pods of the `drained` nodes have PVCs, or if these nodes are `removed`.
     """
-    return _read(source, source.recent_reads(), now, drained=drained, removed=removed)
+    return _read(source.as_of_now(), source.recent_reads(), now, drained=drained, removed=removed)
 
 
 def _read(
@@ -193,9 +196,10 @@ def _read(
         namespaces=source.namespaces,
         autoscaled=source.autoscaled,
     )
-    if removed or any(pod.claims and pod.node in drained for pod in pods):
+    leaving = on_nodes(pods, drained)
+    if removed or any(pod.claims for pod in leaving):
         facts = _with(facts, recent, volumes=source.volumes)
-    if any(pod.node in drained and serves_volumes(pod) for pod in pods):
+    if any(map(serves_volumes, leaving)):
         facts = _with(facts, recent, last_replicas=source.last_replicas)
     return facts
 
@@ -218,7 +222,7 @@ def _with_move_checks(
     source: FactSource, recent: RecentReads, facts: ClusterFacts, drained: Collection[str], flags: DrainParams
 ) -> ClusterFacts:
     """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
-    pods = [pod for pod in facts.pods if pod.node in drained and serves(pod) and (pod.move or replicated(pod))]
+    pods = [pod for pod in on_nodes(facts.pods, drained) if serves(pod) and (pod.move or replicated(pod))]
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import msgspec
 
 from orchestrator.kube.model import CRASH_LOOP_S, Node, Pod, Workload
+from orchestrator.kube.snapshot import by_namespace, having
 from orchestrator.maintenance.health.excuses import revisions, subject_of, workload_key
 
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
@@ -41,7 +42,7 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def cluster_health(
-    nodes: Iterable[Node], pods: Sequence[Pod], workloads: Sequence[Workload], restarting: Collection[str]
+    nodes: Collection[Node], pods: Collection[Pod], workloads: Collection[Workload], restarting: Collection[str]
 ) -> ClusterHealth:
     """Sum up a cluster. `restarting` has the UIDs of pods that are only Ready between their crashes."""
     keys = {workload.uid: workload_key(workload) for workload in workloads}
@@ -76,11 +77,56 @@ def cluster_health(
             unschedulable=not any(pod.node for pod in own),
         )
     return ClusterHealth(
-        nodes={node.name: node.problems for node in nodes if not _is_being_removed(node)},
+        nodes=_node_health(nodes),
         workloads=health,
         daemons=daemons,
         restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
     )
+
+
+class HealthTracker:
+    """Sums up a cluster again and again, and recomputes only the namespaces that have changed."""
+
+    def __init__(self) -> None:
+        self._namespaces: dict[str, tuple[object, ClusterHealth]] = {}  # the input of each, and its result
+
+    def health(
+        self, nodes: Collection[Node], pods: Sequence[Pod], workloads: Sequence[Workload], restarting: Collection[str]
+    ) -> ClusterHealth:
+        """Return the same as `cluster_health`. Only pods that have crashed can be `restarting`."""
+        pods_in, workloads_in = by_namespace(pods), by_namespace(workloads)
+        restarting_in = by_namespace(pod for pod in having(pods, _has_crashed) if pod.uid in restarting)
+        total, namespaces = ClusterHealth(nodes=_node_health(nodes)), {}
+        for name in sorted(pods_in.keys() | workloads_in.keys()):
+            own_pods, own_workloads = pods_in.get(name, ()), workloads_in.get(name, ())
+            inputs = own_pods, own_workloads, restarting_in.get(name)
+            previous, part = self._namespaces.get(name, (None, None))
+            if part is None or inputs != previous:
+                part = cluster_health((), own_pods, own_workloads, restarting)
+            namespaces[name] = inputs, part
+            total.workloads.update(part.workloads)
+            total.restarts.update(part.restarts)
+            for node, problems in part.daemons.items():
+                total.daemons.setdefault(node, {}).update(problems)
+        self._namespaces = dict(namespaces)
+        return total
+
+
+def _node_health(nodes: Collection[Node]) -> dict[str, dict[str, str]]:
+    health: dict[str, dict[str, str]] = {node.name: {} for node in nodes}
+    for node in having(nodes, _has_problems):
+        health[node.name] = node.problems
+    for node in having(nodes, _is_being_removed):
+        del health[node.name]
+    return health
+
+
+def _has_problems(node: Node) -> bool:
+    return bool(node.problems)
+
+
+def _has_crashed(pod: Pod) -> bool:
+    return pod.crashed
 
 
 def _is_being_removed(node: Node) -> bool:
@@ -108,8 +154,8 @@ class RestartWatch:
     def restarting(self, pods: Iterable[Pod], baseline: ClusterHealth, now: float) -> set[str]:
         """Return the UIDs of pods that have crashed repeatedly since the baseline, and have not been stable since."""
         found = set()
-        for pod in pods:
-            if pod.crashed and pod.restarts - baseline.restarts.get(pod.uid, 0) > _HARMLESS_RESTARTS:
+        for pod in having(pods, _has_crashed):
+            if pod.restarts - baseline.restarts.get(pod.uid, 0) > _HARMLESS_RESTARTS:
                 since = self._first_seen.setdefault((pod.uid, pod.restarts), now)
                 if now - since < STABLE_S:
                     found.add(pod.uid)

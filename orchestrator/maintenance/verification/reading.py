@@ -7,13 +7,18 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.verification.facts import ClusterHealth, cluster_health
+from orchestrator.maintenance.verification.facts import ClusterHealth, HealthTracker
 
 
-def read_health(reader: ClusterReader, find_restarting: Callable[[Sequence[Pod]], Collection[str]]) -> ClusterHealth:
+def read_health(
+    reader: ClusterReader,
+    find_restarting: Callable[[Sequence[Pod]], Collection[str]],
+    tracker: HealthTracker | None = None,
+) -> ClusterHealth:
     """Read all nodes, pods and workloads. `find_restarting` returns the UIDs of the pods that are in a crash loop."""
-    pods = reader.pods()
-    return cluster_health(reader.nodes(), pods, reader.workloads(), find_restarting(pods))
+    current, tracker = reader.as_of_now(), tracker or HealthTracker()
+    pods = current.pods()
+    return tracker.health(current.nodes(), pods, current.workloads(), find_restarting(pods))
 
 
 def check_problems(results: Iterable[CheckResult]) -> dict[str, str]:

@@ -22,6 +22,9 @@ from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.maintenance.verification.verifier import Verifier, run_probes
 
+#: One of this many schedulable nodes usually takes pods, which saves reading all nodes.
+_FIRST_NODES = 10
+
 
 class VerifyingParams(StepParams, frozen=True):
     """The base of these steps' parameters."""
@@ -131,8 +134,15 @@ class ProbeNode(RunOnce):
         verifier = Verifier(writer, run, self.tools)
         # If no other node takes pods, the pod network's own controllers may be waiting for this one.
         probed = writer.node(step.node)
-        if any(_takes_pods_of(node, probed) for node in writer.nodes()):
+        if _another_takes_pods(writer, probed):
             verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
+
+
+def _another_takes_pods(reader: ClusterReader, probed: Node) -> bool:
+    some = reader.schedulable(_FIRST_NODES)
+    if any(_takes_pods_of(node, probed) for node in some):
+        return True
+    return any(_takes_pods_of(node, probed) for node in reader.nodes())
 
 
 def _takes_pods_of(node: Node, probed: Node) -> bool:

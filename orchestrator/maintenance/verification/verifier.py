@@ -19,7 +19,7 @@ from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_obj
 from orchestrator.maintenance.probe.facts import BASIC_CHECKS, START, ProbeResult, required_checks, why_limited
 from orchestrator.maintenance.probe.prober import START_S, Prober, may_be_blocked_by_policy
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.facts import Regression, RestartWatch, RunScope, compare
+from orchestrator.maintenance.verification.facts import HealthTracker, Regression, RestartWatch, RunScope, compare
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import elapsed
@@ -59,6 +59,7 @@ class Verifier:
         self._writer = writer
         self._run = run
         self._restarts = tools.shared(RestartWatch)
+        self._tracker = tools.shared(HealthTracker)
         self._began = run.clock.now()
         history = run.history()
         self.baseline = notes.baseline_of(history) or RunBaseline()
@@ -78,7 +79,9 @@ class Verifier:
         if before is None:
             return []
         try:
-            now = read_health(self._writer, lambda pods: self._restarts.restarting(pods, before, clock.now()))
+            now = read_health(
+                self._writer, lambda pods: self._restarts.restarting(pods, before, clock.now()), self._tracker
+            )
         except ApiForbidden as err:  # another user has resumed the run
             self.summary = HealthSummary(not_compared=str(err))
             return []

@@ -10,6 +10,7 @@ from orchestrator.maintenance.health import excuses
 from orchestrator.maintenance.verification.facts import (
     STABLE_S,
     ClusterHealth,
+    HealthTracker,
     RestartWatch,
     RunScope,
     cluster_health,
@@ -143,3 +144,19 @@ def test_excuses_come_from_the_journal():
 
 def test_job_is_not_a_workload_to_keep_running():
     assert health(workloads=[replace(AGENT, kind="Job")]).workloads == {}
+
+
+def test_tracker_agrees_with_a_new_summary_after_each_change():
+    tracker = HealthTracker()
+    crashed, elsewhere = pod(crashed=True, restarts=3), pod(replace(AGENT, namespace="logs", uid="logs"), ready=False)
+    states = [
+        ([NODE], [pod(), elsewhere], [WEB], ()),
+        ([DOWN], [crashed, elsewhere], [WEB], ()),
+        ([NODE], [crashed, elsewhere], [WEB], ["uid"]),
+        ([NODE], [crashed, elsewhere], [replace(WEB, wanted=5)], ["uid"]),
+        ([NODE], [pod(AGENT, ready=False), elsewhere], [AGENT], ()),
+        ([NODE], [elsewhere], [], ()),
+        ([NODE], [], [WEB], ()),
+    ]
+
+    assert [tracker.health(*state) for state in states] == [cluster_health(*state) for state in states]
