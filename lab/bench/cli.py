@@ -17,6 +17,7 @@ from lab.bench import (
     drains,
     exports,
     fleet,
+    growth,
     moves,
     os_upgrades,
     report,
@@ -58,8 +59,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
     bench.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
-    what = "defaults|drains|workloads|upgrade|os-upgrade|strategies|restore|backup|export|scale|fleet|verification"
-    others = bench.add_subparsers(metavar=what, help="run a different benchmark")
+    others = bench.add_subparsers(metavar="BENCHMARK", help="run a different benchmark")
     default_drains.add(others)
     moves.add(others)
     workloads.add(others)
@@ -70,6 +70,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     backup.add(others)
     exports.add(others)
     scale.add(others)
+    growth.add(others)
     fleet.add(others)
     verification.add(others)
 

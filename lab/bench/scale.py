@@ -82,7 +82,7 @@ def _measured(directory: Path, nodes: int, rounds: int) -> dict[str, list[Run]]:
         plane.start("etcd", "kube-apiserver")
         with progress.step("filling the cluster"):
             fill(plane, nodes)
-            _wait_for_cache(plane, nodes)
+            wait_for_cache(plane, nodes)
         _run(DRAINS[1], plane, directory)  # the first run compiles Python files
         for _ in range(rounds):
             for command, runs in found.items():
@@ -104,7 +104,7 @@ def fill(plane: ControlPlane, nodes: int) -> None:
                 raise LabError(f"etcd rejected the objects: {answer.data[:300]!r}", remedy="see etcd's log")
 
 
-def _wait_for_cache(plane: ControlPlane, nodes: int) -> None:
+def wait_for_cache(plane: ControlPlane, nodes: int) -> None:
     """Wait until the API server has heard of the last pod. Its watch of etcd delivers them in order."""
     # Source: API concepts, "Resource versions": with the version 0, the cache answers.
     path = f"/api/v1/namespaces/team-{nodes // large_cluster.BLOCK - 1}/pods/db-2?resourceVersion=0"
