@@ -14,7 +14,7 @@ from typing import Any
 from orchestrator.cluster import created
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import DEFINED, Query
-from orchestrator.cluster.inventory import save_nodes
+from orchestrator.cluster.inventory import NodeListSaver
 from orchestrator.cluster.layouts import Layouts
 from orchestrator.cluster.protocols import JobId, JobStatus
 from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, ReadOnlyView, Store
@@ -140,13 +140,14 @@ class ReadClient(KubeMaintenance, KubeAddons):
     def __init__(self, *cluster: Any, machines: NodeHosts, check_variables: Variables = (), **options: Any) -> None:
         super().__init__(*cluster, **options)
         self._machines = machines
+        self._saved_nodes = NodeListSaver(self._session)
         self._check_variables = {name: value for name, value in check_variables if name != "KUBECONFIG"}
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
         """List the nodes by name. The whole list is saved for when the API server is down."""
         nodes = super().nodes(selector)
         if not selector:
-            save_nodes(self._session, nodes)
+            self._saved_nodes.save(nodes)
         return nodes
 
     def ask(self, node: str, query: Query, *words: str, stdin: Path | None = None) -> str:

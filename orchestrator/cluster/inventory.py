@@ -58,10 +58,7 @@ def save_nodes(session: Session, nodes: Sequence[Node], suffix: str = ".json") -
     """Save the node list if it has changed. A file that cannot be written does not fail the command."""
     if not nodes:  # an API server whose etcd lost its data lists none, and that is when the saved list is needed
         return
-    saved = [
-        SavedNode(n.name, network_address(n), CONTROL_PLANE if n.control_plane else WORKER, provider_of(n), n.boot_id)
-        for n in nodes
-    ]
+    saved = map(_saved, nodes)
     content = msgspec.json.format(msgspec.json.encode(SavedCluster(session.server, tuple(saved))))
     with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: this user has no home directory
         path = path_of(session).with_suffix(suffix)
@@ -69,6 +66,28 @@ def save_nodes(session: Session, nodes: Sequence[Node], suffix: str = ".json") -
             return
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(path, content)
+
+
+def _saved(node: Node) -> SavedNode:
+    role = CONTROL_PLANE if node.control_plane else WORKER
+    return SavedNode(node.name, network_address(node), role, provider_of(node), node.boot_id)
+
+
+class NodeListSaver:
+    """Saves the node lists that one process reads, except those that would not change the file."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._last: Sequence[Node] = ()
+        self._ca_sha256 = ""  # a new CA means a new file
+
+    def save(self, nodes: Sequence[Node]) -> None:
+        """Save the list. In a run's view, unchanged nodes are the same objects, and need no comparison."""
+        last, ca_sha256 = self._last, self._session.ca_sha256
+        same = (old is new or _saved(old) == _saved(new) for old, new in zip(last, nodes, strict=True))
+        if ca_sha256 != self._ca_sha256 or len(last) != len(nodes) or not all(same):
+            save_nodes(self._session, nodes)
+        self._last, self._ca_sha256 = nodes, ca_sha256
 
 
 def saved_nodes(session: Session, suffix: str = ".json") -> tuple[Node, ...]:
