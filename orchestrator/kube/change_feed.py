@@ -66,6 +66,7 @@ class ChangeFeed(Generic[T]):
 
         `read_version` returns the resource version of a consistent list. No further watch starts after `patience_s`.
         """
+        reached = False
         with self._closing_on_failure():
             known = self.version
             target = int(read_version())
@@ -76,8 +77,8 @@ class ChangeFeed(Generic[T]):
                 self._await_version(target)
                 if self._clock.now() >= end:
                     break
-            return self._is_intact() and self.version >= target
-        return False
+            reached = self.version >= target
+        return reached and self._is_intact()
 
     def _is_intact(self) -> bool:
         if self._clock.wall() - self._renewed_at > BACKGROUND_S + LATE_S:

@@ -172,7 +172,9 @@ class ApiReader:
 
     def _all_or_fresh(self, kind: Resource[T]) -> tuple[T, ...]:
         """Like `_all`, but reuse a result for `FRESH_S`."""
-        fresh = self._fresh(kind.plural, tuple) if self._moment is None else None
+        if self._moment is not None:
+            return self._all(kind)
+        fresh = self._fresh(kind.plural, tuple)
         return self._remember(kind.plural, self._all(kind)) if fresh is None else fresh
 
     def node(self, name: str) -> Node:
