@@ -39,6 +39,7 @@ class Controllers:
         """React once to what the roll has done."""
         if self._waiting and self._client.get(f"/api/v1/nodes/{self._waiting[0]}")["spec"].get("unschedulable"):
             self._current = self._waiting.pop(0)
+            self._report_reboot()
         self._patch(f"{_LEASES}/{self._current}", {"spec": {"renewTime": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"}})
         for pod in self._pods_on(self._current):
             metadata = pod["metadata"]
@@ -47,6 +48,18 @@ class Controllers:
                 self._replace(self._unreplaced.pop(metadata["uid"]))
             if evicted:
                 self._client.delete([f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}"], now=True)
+
+    def _report_reboot(self) -> None:
+        """Change what a reboot changes: the node's boot ID, and the status of its DaemonSet pod."""
+        self._patch(
+            f"/api/v1/nodes/{self._current}/status", {"status": {"nodeInfo": {"bootID": secrets.token_hex(16)}}}
+        )
+        for pod in self._pods_on(self._current):
+            metadata = pod["metadata"]
+            if metadata["ownerReferences"][0]["kind"] == "DaemonSet":
+                restarted = [{**each, "restartCount": 1} for each in pod["status"]["containerStatuses"]]
+                path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}/status"
+                self._patch(path, {"status": {"containerStatuses": restarted}})
 
     def _pods_on(self, node: str) -> list[Manifest]:
         return list(self._client.get(f"/api/v1/pods?fieldSelector=spec.nodeName={node}&resourceVersion=0")["items"])
