@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from dataclasses import dataclass
@@ -153,19 +152,19 @@ class Tally:
 
     def __init__(self, domain_of: Callable[[str], str | None], nodes: Iterable[str]) -> None:
         """Count one for each of the `nodes`. `domain_of` returns None for a node that does not count."""
-        self.domain_of = domain_of
+        self._domain_of = domain_of
         self.counts = Counter(domain for domain in map(domain_of, nodes) if domain is not None)  # none is 0
         self._levels = Counter(self.counts.values())  # how many domains have each number
 
-    def copy(self) -> Tally:
-        """Return a tally that changes independently."""
-        other = copy.copy(self)
-        other.counts, other._levels = self.counts.copy(), self._levels.copy()  # noqa: SLF001  of this class
+    def copy(self, domain_of: Callable[[str], str | None]) -> Tally:
+        """Return a tally with the same numbers, which changes independently."""
+        other = Tally(domain_of, ())
+        other.counts, other._levels = self.counts.copy(), self._levels.copy()
         return other
 
     def add(self, node: str, times: int) -> None:
         """Add to the number of the node's domain."""
-        if (domain := self.domain_of(node)) is not None:
+        if (domain := self._domain_of(node)) is not None:
             self._levels[self.counts[domain]] -= 1
             self.counts[domain] += times
             self._levels[self.counts[domain]] += 1

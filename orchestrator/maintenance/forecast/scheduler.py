@@ -10,11 +10,11 @@ volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and int
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from orchestrator.kube.model import Pod
+from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.scheduling import PodTerm, Spread
 from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain_rules.placement import CORDON, REPELLING
@@ -193,7 +193,7 @@ class Scheduler:
 
     def _refusal(self, pod: Pod, node: str, among_pods: Iterable[_Filter]) -> str:
         """Describe why the node cannot run the pod. Room comes last: more of it helps only if no rule objects."""
-        if why := self._kept_off(pod, node):
+        if why := _kept_off(pod, self._lookup.nodes[node], self._cordoned):
             return why
         if not self._lookup.selects(pod, node):
             return SELECTOR
@@ -204,16 +204,6 @@ class Scheduler:
             if any(port.conflicts(own) for port in taken for own in wanted):
                 return PORT
         return next(filter(None, (rule(node) for rule in among_pods)), "") or _short(pod, self._free_on(node))
-
-    def _kept_off(self, pod: Pod, node: str) -> str:
-        """Describe which cordon or taint the pod does not tolerate."""
-        known = self._lookup.nodes[node]
-        if node in self._cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
-            return CORDONED
-        if not known.ready:
-            return NOT_READY
-        repelling = (taint for taint in known.taints if taint.effect in REPELLING)
-        return "" if all(any(t.covers(taint) for t in pod.tolerations) for taint in repelling) else TAINT
 
     def _mounts(self, pod: Pod, node: str) -> bool:
         labels = self._lookup.labels[node]
@@ -275,13 +265,15 @@ class Scheduler:
     def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
         """Return the number of nodes in each domain. Simulations share one count, and recount what they changed."""
         lookup, key, rule = self._lookup, constraint.topology_key, _counted_nodes(pod, constraint)
+        before = self._domain_of(key, _counted_by(lookup, lookup.cordoned, pod, constraint))
         if rule not in lookup.domains:
-            lookup.domains[rule] = self._count(key, Scheduler(lookup).counted_by(pod, constraint), lookup.nodes)
-        tally = lookup.domains[rule].copy()
+            # `before` refers to the lookup. A reference cycle would keep this state of the cluster in memory.
+            lookup.domains[rule] = Tally(before, lookup.nodes).copy(lambda _: None)
+        tally = lookup.domains[rule].copy(before)
         changed = self._absent | (self._cordoned ^ lookup.cordoned)
         for node in changed:
             tally.add(node, -1)
-        tally.domain_of = self._domain_of(key, self.counted_by(pod, constraint))
+        tally = tally.copy(self._domain_of(key, _counted_by(lookup, self._cordoned, pod, constraint)))
         for node in changed - self._absent:
             tally.add(node, 1)
         return tally
@@ -308,7 +300,7 @@ class Scheduler:
             own = {name: pod.labels[name] for name in constraint.label_keys if name in pod.labels}
             selector = Selector({**selector.labels, **own}, selector.expressions)
         others = self._lookup.group(key, (PodTerm(key, selector if selector != Selector() else None),), pod)
-        rule, counts = _counted_nodes(pod, constraint), self.counted_by(pod, constraint)
+        rule, counts = _counted_nodes(pod, constraint), _counted_by(self._lookup, self._cordoned, pod, constraint)
         if rule not in self._domains:
             self._domains[rule] = self._count_nodes(pod, constraint)
         pods, domains = self._tally(others, rule, counts), len(self._domains[rule].counts)
@@ -316,15 +308,26 @@ class Scheduler:
         most = least + constraint.max_skew - (selector is not None and selector.holds(pod.labels))
         return lambda node: "" if key in labels[node] and pods.counts[labels[node][key]] <= most else SPREAD
 
-    def counted_by(self, pod: Pod, constraint: Spread) -> Callable[[str], bool]:
-        """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
-        lookup, keys = self._lookup, {each.topology_key for each in pod.scheduling.spread}
-        selects = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
-        return lambda node: (
-            keys <= lookup.nodes[node].labels.keys()
-            and (not selects or lookup.selects(pod, node))
-            and not (constraint.honors_taints and self._kept_off(pod, node))
-        )
+
+def _kept_off(pod: Pod, node: Node, cordoned: Container[str]) -> str:
+    """Describe which cordon or taint the pod does not tolerate."""
+    if node.name in cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
+        return CORDONED
+    if not node.ready:
+        return NOT_READY
+    repelling = (taint for taint in node.taints if taint.effect in REPELLING)
+    return "" if all(any(t.covers(taint) for t in pod.tolerations) for taint in repelling) else TAINT
+
+
+def _counted_by(lookup: Lookup, cordoned: Container[str], pod: Pod, constraint: Spread) -> Callable[[str], bool]:
+    """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
+    keys = {each.topology_key for each in pod.scheduling.spread}
+    selects = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
+    return lambda node: (
+        keys <= lookup.nodes[node].labels.keys()
+        and (not selects or lookup.selects(pod, node))
+        and not (constraint.honors_taints and _kept_off(pod, lookup.nodes[node], cordoned))
+    )
 
 
 def _counted_nodes(pod: Pod, constraint: Spread) -> tuple[object, ...]:

@@ -1,7 +1,10 @@
 """The scheduler keeps its counts of pods and domains while nodes and pods change."""
 
+import weakref
+
 import pytest
 
+from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import Scheduler, Unfit
 from tests.fakes.manifests import HOSTNAME, ZONE, away_from, deployment, facts, near, node, spread
@@ -47,3 +50,20 @@ def test_counts_that_were_kept_give_the_same_nodes_as_new_ones(rule):
             each(new, pods)
 
         assert fitting(kept, pods[0]) == fitting(new, pods[0])
+
+
+def test_lookup_is_freed_without_the_garbage_collector():
+    lookup = Lookup(facts(NODES, deployment("web", "n1", topologySpreadConstraints=spread("web", ZONE))))
+    Scheduler(lookup).find(lookup.pods[0])
+    reference = weakref.ref(lookup)
+
+    del lookup
+
+    assert reference() is None
+
+
+def test_pods_of_a_large_namespace_are_found_by_label():
+    lookup = Lookup(facts(NODES, deployment("web", "n1"), deployment("batch", *["n2"] * 101)))
+    [web] = lookup.pods_on["n1"]
+
+    assert lookup.selected(Selector(web.labels), web.namespace) == lookup.selected(Selector(web.labels)) == [web]
