@@ -5,7 +5,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from orchestrator.kube.model import Node, NodeCondition, OwnerRef, Pod, Workload
+from orchestrator.kube.model import Node, NodeCondition, OwnerRef, Pod, Taint, Workload
 from orchestrator.maintenance.health import excuses
 from orchestrator.maintenance.verification.facts import (
     STABLE_S,
@@ -160,3 +160,9 @@ def test_tracker_agrees_with_a_new_summary_after_each_change():
     ]
 
     assert [tracker.health(*state) for state in states] == [cluster_health(*state) for state in states]
+
+
+def test_node_that_an_autoscaler_removes_is_left_out():
+    leaving = replace(DOWN, taints=(Taint(key="ToBeDeletedByClusterAutoscaler", value="", effect="NoSchedule"),))
+
+    assert health(nodes=[leaving]).nodes == {}
