@@ -11,6 +11,7 @@ from orchestrator.errors import ApiError
 from orchestrator.kube.causes import find_causes
 from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
+from orchestrator.kube.snapshot import in_namespaces
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
@@ -74,8 +75,9 @@ class _WorkloadPods:
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
     gone = {application(pod): pod for pod in evicted if _expects_replacement(pod)}
+    neighbors = in_namespaces(before.pods, (key.namespace for key in gone))
     try:
-        workloads = _read_workloads(reader, gone, _by_workload(filter(serves, before.pods), gone), run)
+        workloads = _read_workloads(reader, gone, _by_workload(filter(serves, neighbors), gone), run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}

@@ -12,7 +12,8 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
 from orchestrator.kube.causes import why_short
-from orchestrator.kube.model import Workload
+from orchestrator.kube.model import Budget, Workload
+from orchestrator.kube.snapshot import having
 from orchestrator.maintenance.health.excuses import subject_of
 from orchestrator.maintenance.health.reachability import KubeletReach, PodReach
 
@@ -84,12 +85,16 @@ def replicated_workloads(workloads: Iterable[Workload]) -> dict[str, Workload]:
 
 
 def ready_pods(reader: ClusterReader) -> dict[str, tuple[int, int, str]]:
-    """Return owner -> ready and wanted pods, and why the first owners lack some."""
-    owners = replicated_workloads(reader.workloads())
+    """Return the owners that lack pods -> their ready and wanted pods, and for the first ones the reason."""
+    owners = replicated_workloads(having(reader.workloads(), _lacks_pods))
     # A Deployment lacks what its ReplicaSet does, and no pod has the Deployment as its owner.
-    short = [key for key, w in owners.items() if w.kind != "Deployment" and w.wanted and w.ready < w.wanted]
+    short = [key for key, w in owners.items() if w.kind != "Deployment"]
     whys = {key: why_short(reader, owners[key]) for key in short[:MAX_EXPLAINED]}
-    return {key: (w.ready, w.ready if w.wanted is None else w.wanted, whys.get(key, "")) for key, w in owners.items()}
+    return {key: (w.ready, w.wanted or 0, whys.get(key, "")) for key, w in owners.items()}
+
+
+def _lacks_pods(workload: Workload) -> bool:
+    return workload.ready < (workload.wanted or 0)
 
 
 def missing_pods(before: Mapping[str, int], now: Mapping[str, tuple[int, int, str]]) -> Iterator[str]:
@@ -113,8 +118,12 @@ def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
 
 
 def read_budgets(reader: ClusterReader) -> dict[str, list[int]]:
-    """Return PDB -> Ready and needed pods."""
-    return {budget.key: [budget.healthy, budget.needed] for budget in reader.budgets()}
+    """Return each unsatisfied PDB -> Ready and needed pods."""
+    return {budget.key: [budget.healthy, budget.needed] for budget in having(reader.budgets(), _is_unsatisfied)}
+
+
+def _is_unsatisfied(budget: Budget) -> bool:
+    return budget.healthy < budget.needed
 
 
 def short_budgets(before: Mapping[str, int] | None, now: Mapping[str, Sequence[int]]) -> Iterator[str]:

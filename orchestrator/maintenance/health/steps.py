@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
@@ -21,8 +21,10 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.decoding import convert
 from orchestrator.engine.actions import RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import Decision, Done, History, Needed, Plan, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
+from orchestrator.kube.model import Budget, Workload
+from orchestrator.kube.snapshot import by_namespace
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
     recovery_commands,
@@ -82,12 +84,30 @@ class NoteBaseline(RunOnce):
         self._mutex = threading.Lock()
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Baseline:
+        current = reader.as_of_now()
+        return self._probe(reader, step, by_namespace(current.workloads()), by_namespace(current.budgets()))
+
+    def probe_in_plan(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Baseline:
+        """Probe with one list for all nodes. A preview only counts the workloads."""
+        workloads = reader.recent_reads().get("workloads by namespace", lambda: by_namespace(reader.workloads()))
+        budgets = reader.recent_reads().get("PDBs by namespace", lambda: by_namespace(reader.budgets()))
+        return self._probe(reader, step, workloads, budgets)
+
+    def _probe(
+        self,
+        reader: ClusterReader,
+        step: Step[Params],
+        workloads_in: Mapping[str, Collection[Workload]],
+        budgets_in: Mapping[str, Collection[Budget]],
+    ) -> Baseline:
         pods = reader.pods_on(step.node).pods
         owner_of = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
-        listed = reader.workloads()
+        namespaces = sorted({pod.namespace for pod in pods})
+        listed = [each for namespace in namespaces for each in workloads_in.get(namespace, ())]
+        nearby = (each for namespace in namespaces for each in budgets_in.get(namespace, ()))
         keys = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in listed}
         workloads = {owner: keys.get(owner, owner) for owner in owner_of.values()}
-        budgets = [budget for budget in reader.budgets() if any(budget.covers(pod) for pod in pods)]
+        budgets = [budget for budget in nearby if any(budget.covers(pod) for pod in pods)]
         kubelet, reachable_pods = self._read_reached(reader, step)
         return Baseline(
             owners={key: each.ready for key, each in compare.replicated_workloads(listed).items() if key in workloads},
