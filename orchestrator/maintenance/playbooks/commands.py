@@ -77,14 +77,14 @@ def _command_line(task: Task, command: Any, path: tuple[str, ...]) -> tuple[tupl
     positional: list[str] = []
     for key, values in task.flags.items():
         option = option_name(key)
+        line = values[0].line if values else task.line
         if key.lower() in arguments or not key:
             positional += [value.text for value in values]
             mistakes += _unsplit_arguments(values, is_node="nodes" in arguments and "--nodes" not in options)
         elif option in OF_PLAY:
             play = suggest.orchestrator("play FILE", option).plain()
-            mistakes.append((values[0].line, f"`{key}` applies to the whole playbook: {play}"))
+            mistakes.append((line, f"`{key}` applies to the whole playbook: {play}"))
         elif option not in options:
-            line = values[0].line if values else task.line
             known = [name[2:] for name in options if name not in OF_PLAY and is_current(name, options[name])]
             mistakes.append((line, f"`{task.command}` has no key `{key}`{_name_hint(key, known)}"))
         else:

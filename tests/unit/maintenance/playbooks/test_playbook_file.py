@@ -190,3 +190,11 @@ def test_guard_that_would_be_lost_or_misread_is_refused(line):
 
 def test_used_variable_may_be_named_like_a_guard():
     assert parse("vars: {cluster: a}\nsteps: [run: echo $cluster]", {})[1] == []
+
+
+@pytest.mark.parametrize("key", ["context", "yes", "typo"])
+def test_misplaced_key_with_an_empty_list_is_reported_at_its_step(key):
+    _, [mistake] = lines(f"steps:\n  - drain: {{{key}: []}}\n")
+
+    assert mistake.startswith("2: ")
+    assert f"`{key}`" in mistake
