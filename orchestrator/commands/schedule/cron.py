@@ -18,8 +18,9 @@ from orchestrator.errors import BadUsage, Refused
 
 #: The end of each of our lines; the shell treats it as a comment.
 _MARK = " # scheduled by orchestrator: "
-#: One of our lines. The groups are the minute, the hour, the days of the week, and the playbook.
-_SCHEDULE_LINE = re.compile(rf"(\d+) (\d+) \* \* (\S+) .*{_MARK}(.+)")
+#: One of our lines, whose times the user may have edited. The groups are the times and the playbook.
+#: Source: crontab(5): five fields, or a nickname such as `@daily`.
+_SCHEDULE_LINE = re.compile(rf"\s*(@\w+|[^#@\s]\S*(?:\s+\S+){{4}})\s.*{_MARK}(.+)")
 #: What `crontab -l` prints if there is no crontab: on Debian and Red Hat, and with BusyBox.
 _NO_CRONTAB = re.compile(r"no crontab for|No such file or directory")
 
@@ -78,12 +79,11 @@ class Cron:
         return tuple(schedules)
 
     def _parse_schedule(self, line: re.Match[str], zone: tzinfo | None) -> Scheduled:
-        minute, hour, weekdays, playbook = line.groups()
-        days = sorted((int(day) - 1) % 7 for day in weekdays.split(",") if day != "*")  # `DAYS` starts on Monday
-        day_names = ",".join(DAYS[day] for day in days) or "daily"
-        at = f"{day_names} {int(hour):02}:{int(minute):02}"
+        fields, playbook = line.groups()
+        at = " ".join(fields.split())
         next_run = ""
         if local_times := weekly(at):
+            at = f"{_day_names(local_times)} {local_times.opens:%H:%M}"
             times = replace(local_times, zone=zone)
             next_run = f"{times.moment(times.opens_at(self._wall())):%a %Y-%m-%d %H:%M:%S %Z}"
         return Scheduled(playbook=playbook.replace(r"\%", "%"), at=at, next=next_run, last="", location="crontab")
@@ -112,6 +112,10 @@ class Cron:
         if listed.returncode and not _NO_CRONTAB.search(listed.stderr):
             return None
         return "" if listed.returncode else listed.stdout
+
+
+def _day_names(times: Window) -> str:
+    return "daily" if len(times.days) == len(DAYS) else ",".join(DAYS[day] for day in sorted(times.days))
 
 
 def _zone(name: str) -> tzinfo | None:

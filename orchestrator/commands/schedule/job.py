@@ -57,6 +57,7 @@ def weekly(at: str) -> Window | None:
     if cron := _CRON.fullmatch(at.strip()):
         minute, hour, weekdays = cron.groups()
         # Source: crontab(5): 0 and 7 are Sunday.
+        weekdays = weekdays.replace("0-7", "*")
         days = re.sub(r"\b[0-7]\b", lambda day: DAYS[(int(day[0]) - 1) % 7], weekdays).replace("*", "daily")
         at = f"{days} {hour}:{int(minute):02}"
     match = _WEEKLY.fullmatch(at.strip())

@@ -117,3 +117,26 @@ def test_a_line_that_cron_would_refuse_for_its_length_is_refused_with_what_helps
 def test_times_that_only_systemd_has_are_refused(cron):
     with pytest.raises(BadUsage, match="--at"):
         cron.files(job(at="*-*-01 02:00"))
+
+
+@pytest.mark.parametrize(
+    ("times", "at", "next_day"),
+    [
+        ("5 2 * * 1-5", "mon,tue,wed,thu,fri 02:05", "Thu"),
+        ("5 2 * * mon", "mon 02:05", "Mon"),
+        ("5 2 * * 0-7", "daily 02:05", "Thu"),
+        (" 5\t2  * * 7", "sun 02:05", "Sun"),
+        ("5 2 * * */2", "5 2 * * */2", ""),
+        ("*/5 2 1 * *", "*/5 2 1 * *", ""),
+        ("@daily", "@daily", ""),
+    ],
+)
+def test_line_with_edited_times_is_listed_and_can_be_removed(cron, programs, times, at, next_day):
+    disabled = "# 5 2 * * * true # scheduled by orchestrator: /srv/off\n"
+    (programs / "table").write_text(f"{disabled}{times} true # scheduled by orchestrator: /srv/night\n")
+
+    [schedule] = cron.scheduled()
+    cron.remove(schedule)
+
+    assert (schedule.at, schedule.next[:3]) == (at, next_day)
+    assert (programs / "table").read_text() == disabled
