@@ -33,15 +33,19 @@ SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secre
 _MAX_NAME_LENGTH = 52
 #: After this time the Job fails. Otherwise a pod that can never start would silently block all later Jobs.
 _JOB_DEADLINE_S = 12 * 3600
-#: Commands that would kill their own pod: they drain every node, or replace the objects of the cluster.
+#: Commands that would kill their own pod: they drain or stop every node, or replace the objects of the cluster.
 _KILL_THEIR_POD: Mapping[tuple[str, ...], str] = {
     ("upgrade", "apply"): "drains every node, including the one that its pod runs on",
+    ("upgrade", "finish"): "drains nodes, including the one that its pod runs on",
     ("os-upgrade",): "drains and reboots nodes, including the one that its pod runs on",
     ("node", "run"): "drains nodes, including the one that its pod runs on",
     ("reboot",): "reboots nodes, including the one that its pod runs on",
     ("upgrade", "rollback"): "drains the node that its pod may run on",
     ("etcd", "restore"): "replaces all objects in the cluster, including its own pod",
+    ("cluster", "stop"): "stops every node, including the one that its pod runs on",
 }
+#: Commands that drain only the selected nodes, so their pod is safe on another one.
+_DRAIN_SELECTED_NODES = (("drain",), ("node", "remove"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,12 +131,15 @@ def _drained_nodes(commands: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
         for command, why in _KILL_THEIR_POD.items():
             if args[: len(command)] == command:
                 raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {why}", remedy=remedy)
-        if args[0] == "drain":
+        for command in _DRAIN_SELECTED_NODES:
+            if args[: len(command)] != command:
+                continue
             if any(arg == "--all" or arg.startswith("--selector") for arg in args):
                 raise Refused(
-                    "`drain` with --all or a selector could evict its own pod", remedy=f"name the nodes, or {remedy}"
+                    f"`{' '.join(command)}` with --all or a selector could evict its own pod",
+                    remedy=f"name the nodes, or {remedy}",
                 )
-            drained += [re.sub(r"^nodes?/", "", name) for name in args[1:] if not name.startswith("--")]
+            drained += [re.sub(r"^nodes?/", "", name) for name in args[len(command) :] if not name.startswith("--")]
     return tuple(dict.fromkeys(drained))
 
 

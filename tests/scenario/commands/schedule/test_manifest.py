@@ -242,3 +242,22 @@ def test_empty_or_overridden_setting_grants_nothing(objects):
     found = objects("drain.yaml", "--config", "ops.yaml", "-e", "drain.eviction-requests=off")
 
     assert granted(found) == granted(objects("drain.yaml"))
+
+
+@pytest.mark.parametrize("step", ["upgrade finish", "cluster stop", "node remove: {selector: pool=old}"])
+def test_step_that_could_kill_its_pod_is_refused(run, step):
+    Path("step.yaml").write_text(f"steps:\n  - {step}\n")
+
+    code, _, err = run("manifest", "step.yaml", *AT)
+
+    assert code == 20, err
+    assert f"`{step.partition(':')[0]}`" in err
+
+
+def test_pod_avoids_the_nodes_that_it_removes(objects):
+    Path("remove.yaml").write_text("steps:\n  - node remove: n1\n")
+
+    affinity = pod_of(objects("remove.yaml"))["affinity"]["nodeAffinity"]
+
+    [term] = affinity["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"]
+    assert term["matchFields"] == [{"key": "metadata.name", "operator": "NotIn", "values": ["n1"]}]
