@@ -7,13 +7,22 @@ from collections.abc import Iterable, Sequence
 #: Each risk, and the commands that have it.
 _RISKS = {
     "hosts may reboot": {"reboot", "os-upgrade", "node run"},
-    "the control plane restarts": {"upgrade apply", "upgrade finish", "upgrade rollback", "etcd restore"},
+    "the control plane restarts": {
+        "upgrade apply",
+        "upgrade finish",
+        "upgrade rollback",
+        "etcd restore",
+        "certificates renew",
+        "certificates replace-ca",
+    },
+    "the cluster stops": {"cluster stop"},
     "nodes are drained": {
         "drain",
         "reboot",
         "os-upgrade",
         "upgrade apply",
         "upgrade finish",
+        "upgrade rollback",
         "node remove",
         "node run",
     },
