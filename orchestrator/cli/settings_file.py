@@ -40,6 +40,8 @@ _VALIDATION_ERROR = re.compile(r"(?P<what>.*?)(?: - at `\$(?P<path>[^`]*)`)?$", 
 _TYPES = {"bool": "write true or false", "array": "write a list, such as [VALUE]", "str": "put it in quotes"}
 #: A key or an index in the path of such an error: `.backup` or `[0]`.
 _PATH_SEGMENT = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
+#: Replaces a list item of the wrong type, so that the other items keep their indexes. No real value contains NUL.
+_REMOVED = "\0removed"
 
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
@@ -175,20 +177,25 @@ def _remove_value(data: Any, key_path: list[str | int]) -> bool:
     if isinstance(data, dict) and key_path and key_path[-1] in data:
         del data[key_path[-1]]
     elif isinstance(data, list) and key_path:
-        data[int(key_path[-1])] = "/"  # a placeholder, so that the other items keep their indexes
+        data[int(key_path[-1])] = _REMOVED
     else:
         return False
     return True
+
+
+def _items(values: tuple[str, ...] | msgspec.UnsetType) -> list[tuple[int, str]]:
+    """Return the items of a list with their indexes, except those that were removed."""
+    return [(index, value) for index, value in enumerate(values or ()) if value != _REMOVED]
 
 
 def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     """Find values that commands would refuse later, when the line number is no longer known."""
     yield from _unparsable(root, parsed)
     backup = parsed.backup
-    for index, destination in enumerate(backup.to or ()):
+    for index, destination in _items(backup.to):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
             yield _line_number(root, ["backup", "to", index]), f"`{destination}` is not an absolute path or a URL"
-    for index, recipient in enumerate(backup.recipients or ()):
+    for index, recipient in _items(backup.recipients):
         if recipient.startswith("@") and not recipient.startswith("@/"):
             yield _line_number(root, ["backup", "recipients", index]), f"`{recipient}` is not an absolute path"
     if backup.metrics_file and not backup.metrics_file.startswith("/"):
@@ -202,17 +209,17 @@ def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[M
 
 def _unparsable(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
     checks: list[tuple[list[str | int], Callable[[], object]]] = []
-    for index, text in enumerate(parsed.move_first_of or ()):
+    for index, text in _items(parsed.move_first_of):
         checks.append((["move-first-of", index], partial(parse_exceptions, [text])))
-    for index, text in enumerate(parsed.evict_last or ()):
+    for index, text in _items(parsed.evict_last):
         checks.append((["evict-last", index], partial(parse_selector, "evict-last", text)))
-    for index, text in enumerate(parsed.services.hosts or ()):
+    for index, text in _items(parsed.services.hosts):
         checks.append((["services", "hosts", index], partial(check_destination, text)))
-    for index, text in enumerate(parsed.services.units or ()):
+    for index, text in _items(parsed.services.units):
         checks.append((["services", "units", index], partial(parse_unit, text)))
-    for index, text in enumerate(parsed.interrupt or ()):
+    for index, text in _items(parsed.interrupt):
         checks.append((["interrupt", index], partial(parse_workloads, [text])))
-    for index, text in enumerate(parsed.accept_at_risk or ()):
+    for index, text in _items(parsed.accept_at_risk):
         checks.append((["accept-at-risk", index], partial(parse_risk, "value ", text)))
     for key in ("wait-for-jobs", "drain-timeout", "replacement-timeout"):
         text = getattr(parsed, key.replace("-", "_")) or "0"
