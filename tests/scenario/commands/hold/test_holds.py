@@ -173,3 +173,14 @@ def test_ca_replacement_only_pauses_if_it_is_the_run_that_was_held(cluster):
     cluster.run("resume last")
 
     assert has_a_new_ca(cluster.site)
+
+
+def test_error_of_an_abandoned_run_does_not_suggest_resuming(cluster):
+    assert "To continue" in held_at_the_first_node(cluster, REBOOT).err
+    cluster.run("continue")
+    cluster.run("abandon last")
+
+    error = cluster.run("resume last", code=20).err
+
+    assert "--abandon" in error
+    assert "To continue" not in error
