@@ -107,7 +107,8 @@ def check(text: str) -> None:
     window, hours = parse(text), _HOURS.search(_plain(text).lower())
     if not hours or hours[3] or hours[6] or window.opens < window.closes:
         return
-    if _TWELVE_HOUR.fullmatch(hours[1]) and re.fullmatch("[1-9]", hours[4]):
+    is_24_hour = len(hours[4]) == 2 and (hours[2] or hours[5])
+    if _TWELVE_HOUR.fullmatch(hours[1]) and _TWELVE_HOUR.fullmatch(hours[4]) and not is_24_hour:
         raise _invalid(text, f"`{hours[0].strip()}` is ambiguous: add am and pm, or write both times as HH:MM")
 
 

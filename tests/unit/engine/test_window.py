@@ -163,3 +163,14 @@ def test_suggested_zone_is_not_hours_off(zone, hint):
 
 def test_window_that_daylight_saving_skips_opens_a_week_later():
     assert parse("sun 02:00-03:00 Europe/Berlin").opens_at(at("2027-03-21T04:00")) == at("2027-04-04T02:00")
+
+
+@pytest.mark.parametrize("text", ["11-10", "12-10", "12-11"])
+def test_bare_hours_with_two_digits_can_be_ambiguous(text):
+    with pytest.raises(BadUsage, match="ambiguous"):
+        check(text)
+
+
+@pytest.mark.parametrize("text", ["22-6", "13-12", "09-05", "11:00-10:00", "10-11"])
+def test_unambiguous_hours_are_accepted(text):
+    check(text)
