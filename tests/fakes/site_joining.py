@@ -110,7 +110,7 @@ class JoiningOnHost(HostPart):
 
     # ---- joining ----------------------------------------------------------------------------------------------------
 
-    def _describe_machine(self, _plan):
+    def _describe_machine(self, _plan, *_ports):
         facts = BARE | {"name": self.machine.name, "next_name": self.machine.name}
         parts = [section(name, text=text) for name, text in facts.items()]
         if not self.clean:

@@ -28,7 +28,7 @@ class RebuildOnHost(HostPart):
             steps.UndoRebuild.shell: self.uninstall,
         }
 
-    def _describe(self, plan, _data):
+    def _describe(self, plan, _data, *_ports):
         machine = self.machine
         marks = {
             "set": f"{STATE}/{plan}/set.tar" in machine.files,

@@ -9,7 +9,7 @@ occupied() {
   [ ! -e "$1/member" ] || echo "$1/member"
   [ ! -e /var/lib/kubelet/pki/kubelet-client-current.pem ] || echo /var/lib/kubelet/pki/kubelet-client-current.pem
   shift
-  for port in 2379 2380 6443 "$@"; do
+  for port in $(printf '%s\n' 2379 2380 6443 "$@" | sort -nu); do
     ! listens "$port" || echo "a process that listens on port $port"
   done
 }

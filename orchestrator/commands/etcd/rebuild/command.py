@@ -254,7 +254,8 @@ def _check_machines(
     data = recovery.info.data
     reader = app.reader
     machines = run_all(
-        [member.name for member in members], lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data))
+        [member.name for member in members],
+        lambda node: parse_machine(node, reader.ask(node, REBUILD, plan, data, recovery.info.port)),
     )
     problems = []
     for member in members:

@@ -1,11 +1,11 @@
-# $1 the plan's name; $2 etcd's data directory
+# $1 the plan's name; $2 etcd's data directory; $3 … further ports that must be free
 . ./commands/etcd/rebuild/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
 . ./maintenance/components/occupied.sh
 . ./maintenance/components/require_etcd_data.sh
 set -u
-use_rebuild "$1" "$2"
+use_rebuild "$1" "$2"; shift 2
 ask name hostname
 ask addresses sh -c 'ip -o addr show | sed "s/.* inet6* \([^ /]*\).*/\1/"'
 ask kubeadm kubeadm version -o short
@@ -23,7 +23,11 @@ done | body
 for name in $components; do
   for pid in $(pids_of "$name"); do heading process "$name" "$pid"; done
 done
-if [ -e "$mark/own" ]; then heading own; else occupied "$data" | while read -r file; do heading occupied "$file"; done; fi
+if [ -e "$mark/own" ]; then
+  heading own
+else
+  occupied "$data" "$@" | while read -r file; do heading occupied "$file"; done
+fi
 [ -e "$mark/own" ] || (require_etcd_data "$data") 2> /dev/null || heading occupied "other files in $data"
 [ ! -e "$mark/placed" ] || heading placed
 [ ! -e "$state/$plan/set.tar" ] || heading set

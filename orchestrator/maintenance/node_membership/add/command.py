@@ -263,12 +263,12 @@ def _check_machines(
     if already_nodes := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
     app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
-    states = run_all(hosts, lambda host: read_machine(reader, host, plan))
-    routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
     control_plane = next(node.name for node in nodes if node.control_plane and node.ready)
-    clocks = run_all((control_plane, *hosts), lambda host: _read_clock(app, host))
     api_port = read_api_port(reader, control_plane)
     needs = RoleNeeds(version, options.role == planner.CONTROL_PLANE, options.accept, bool(options.files), api_port)
+    states = run_all(hosts, lambda host: read_machine(reader, host, plan, needs))
+    routes = run_all(hosts, lambda host: _read_route(reader, host, cluster.endpoint))
+    clocks = run_all((control_plane, *hosts), lambda host: _read_clock(app, host))
     remedy_by_problem: dict[str, str] = {}
     host_by_name: dict[str, str] = {}
     for host, state in states.items():

@@ -1,5 +1,5 @@
 # Print what decides whether this host can become a node, and how far the plan has come on it.
-# $1 the plan's name
+# $1 the plan's name; $2 … further ports that must be free
 . ./maintenance/node_membership/add/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/kubeconfig.sh
@@ -8,7 +8,7 @@
 . ./maintenance/host_updates/os_family.sh
 set -u
 family=$(os_family)
-use_addition "$1"
+use_addition "$1"; shift
 # The first boot of a new machine sets its name and installs packages while SSH already responds.
 timeout 20 systemctl is-system-running --wait > /dev/null 2>&1
 ask boot systemctl is-system-running
@@ -41,5 +41,7 @@ for other in "$state"/*/added/own; do
   [ ! -e "$other" ] || [ "$other" = "$added/own" ] || echo "$other" | cut -d / -f 5
 done | body
 for mark in own prepared joining joined; do [ ! -e "$added/$mark" ] || heading "$mark"; done
-if [ ! -e "$added/own" ]; then occupied "$data" $more_ports | while read -r file; do heading occupied "$file"; done; fi
+if [ ! -e "$added/own" ]; then
+  occupied "$data" $more_ports "$@" | while read -r file; do heading occupied "$file"; done
+fi
 heading end

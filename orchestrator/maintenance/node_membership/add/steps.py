@@ -161,10 +161,13 @@ def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
     return parse_cluster(control_plane, reader.ask(control_plane, CLUSTER, token_id(step), step.node))
 
 
-def read_machine(reader: ClusterReader, host: str, plan: str) -> HostState:
+def read_machine(reader: ClusterReader, host: str, plan: str, needs: RoleNeeds) -> HostState:
     """Read a host's state, and wait until it has finished booting."""
+    # A load balancer may use the port on another address. The user then accepts kubeadm's check of that port.
+    is_accepted = f"port-{needs.api_port}" in map(str.lower, needs.accept)
+    ports = [str(needs.api_port)] if needs.control_plane and not is_accepted else []
     for _ in range(MAX_BOOT_CHECKS):
-        state = parse_machine(host, reader.ask(host, MACHINE, plan))
+        state = parse_machine(host, reader.ask(host, MACHINE, plan, *ports))
         if not state.booting:
             break
     return state
@@ -177,10 +180,14 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
     port = read_api_port(reader, params.control_planes[0])
     # The accepted checks are only known to the next step, which applies them.
     needs = RoleNeeds(
-        target_version(step), params.control_plane, accept=("SystemVerification",), files=params.files, api_port=port
+        target_version(step),
+        params.control_plane,
+        accept=("SystemVerification", f"Port-{port}"),
+        files=params.files,
+        api_port=port,
     )
     nodes = [node.name for node in reader.nodes()]
-    if problem := machine_problem(read_machine(reader, step.node, params.plan), nodes, cluster, needs):
+    if problem := machine_problem(read_machine(reader, step.node, params.plan, needs), nodes, cluster, needs):
         raise Refused(f"{step.node}: {problem.text}", remedy=problem.remedy)
 
 

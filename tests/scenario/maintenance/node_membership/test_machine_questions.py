@@ -2,7 +2,15 @@
 
 import pytest
 
-from orchestrator.maintenance.node_membership.add.facts import KUBELET_FLAGS, MACHINE, parse_flags, parse_machine
+from orchestrator.kube.versions import parse
+from orchestrator.maintenance.node_membership.add.facts import (
+    KUBELET_FLAGS,
+    MACHINE,
+    RoleNeeds,
+    parse_flags,
+    parse_machine,
+)
+from orchestrator.maintenance.node_membership.add.steps import read_machine
 from tests.fakes.shellhost import ShellHost
 
 #: Vagrant's first network is the same on all machines: only the second one leads to the others.
@@ -95,3 +103,17 @@ def test_one_query_finds_all_obstacles(host):
     assert (found.booting, found.name, found.next_name, found.bridge) == (True, "node-4", "debian", True)
     assert (found.containerd, found.offered_containerd, found.kubeadm) == ("1.4.13~ds1", "1.6.20", ("1.36.3-1.1",))
     assert found.cgroup == "v2"
+
+
+@pytest.mark.parametrize(
+    ("port", "control_plane", "accept", "in_use"),
+    [(8443, True, (), True), (6443, True, (), True), (8443, False, (), False), (8443, True, ("Port-8443",), False)],
+)
+def test_control_plane_node_needs_its_api_port_free(tmp_path, port, control_plane, accept, in_use):
+    host = ShellHost(tmp_path)
+    host.write("/proc/net/tcp", f"0: 00000000:{port:04X} 00000000:0000 0A 0\n")
+    needs = RoleNeeds(parse("1.36.3"), control_plane, accept, api_port=port)
+
+    machine = read_machine(host, "h", "add-1", needs)
+
+    assert machine.occupied == ((f"a process that listens on port {port}",) if in_use else ())

@@ -99,3 +99,11 @@ def test_other_files_in_the_data_directory_are_reported_before_the_rebuild(host)
     host.write(f"{DATA}/ca.key")
 
     assert parse_machine("cp-1", host.ask("cp-1", REBUILD, PLAN, DATA)).occupied == (f"other files in {DATA}",)
+
+
+def test_listener_on_a_custom_api_port_is_reported_before_the_rebuild(host):
+    host.write("/proc/net/tcp", "0: 00000000:20FB 00000000:0000 0A 0\n")
+
+    machine = parse_machine("cp-1", host.ask("cp-1", REBUILD, PLAN, DATA, "8443"))
+
+    assert machine.occupied == ("a process that listens on port 8443",)
