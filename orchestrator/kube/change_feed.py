@@ -44,7 +44,7 @@ class ChangeFeed(Generic[T]):
         self._resource = resource
         self._changes: dict[str, T | None] = {}
         self._lock = threading.Lock()
-        self._renewed_at = clock.wall()  # a monotonic clock stops while this machine is suspended
+        self._note_renewal()
         self._background = contextlib.ExitStack()
         versions = self._background.enter_context(Watch(self._watch_repeatedly, session))
         threading.Thread(target=self._follow, args=(versions,), name=f"view-{resource.plural}", daemon=True).start()
@@ -80,8 +80,15 @@ class ChangeFeed(Generic[T]):
             reached = self.version >= target
         return reached and self._is_intact()
 
+    def _note_renewal(self) -> None:
+        self._renewed_at = self._clock.now()
+        self._renewed_at_wall = self._clock.wall()
+
     def _is_intact(self) -> bool:
-        if self._clock.wall() - self._renewed_at > BACKGROUND_S + LATE_S:
+        """Return whether there was no gap. Close the feed if the background watch is overdue."""
+        # The monotonic clock stops while this machine is suspended, and the wall clock can be set back.
+        age_s = max(self._clock.now() - self._renewed_at, self._clock.wall() - self._renewed_at_wall)
+        if age_s > BACKGROUND_S + LATE_S:
             self.close()
         return not self.closed
 
@@ -93,13 +100,14 @@ class ChangeFeed(Generic[T]):
                     return
 
     def _follow(self, versions: Iterator[int]) -> None:
-        with self._closing_on_failure():
+        """Drive the background watch. However it ends, nothing would notice a gap afterward, so the feed closes."""
+        with contextlib.closing(self), self._closing_on_failure():
             for _ in versions:
                 pass
 
     def _watch_repeatedly(self, watch: Watch[int]) -> Iterator[int]:
         while self._is_intact():
-            self._renewed_at = self._clock.wall()
+            self._note_renewal()
             yield from self._receive(watch, BACKGROUND_S)
 
     def _receive(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:

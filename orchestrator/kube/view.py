@@ -1,4 +1,8 @@
-"""One view of a large cluster for a whole run. Each read is as fresh as a list, but transfers only the changes."""
+"""One view of a large cluster for a whole run. Each read is as fresh as a list, but transfers only the changes.
+
+A "moment" is a number from a counter that orders reads and freshness proofs. A read may use a watch's data only if a
+proof began after the read's moment. `docs/dev/decisions/0025-one-view-per-run.md` describes the proof.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: Resources that are read as one tuple, such as the kinds of workloads.
+#: Resources that are read as one tuple, such as the kinds of workloads. A resource may be in only one such tuple,
+#: because its feed hands out each change once.
 Resources = tuple[Resource[T], ...]
 
 #: After this many watches in a row that were forbidden or got no bookmark, a resource is only listed.
@@ -57,9 +62,20 @@ class _Tracked:
     failures: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
+    def invalidate(self) -> None:
+        """Stop watching, and make the next read list the resource."""
+        self.proven_at = 0
+        if self.feed:
+            self.feed.close()
+            if self.feed.forbidden:
+                self.failures += 1
+            self.feed = None
+
 
 @dataclass(slots=True)
 class _Stored:
+    """The latest snapshot of some resources. Take its lock before that of a `_Tracked`."""
+
     snapshot: Snapshot[Any] = field(default_factory=lambda: Snapshot.of({}))
     lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -72,7 +88,7 @@ class ClusterView:
         self._session = session
         self._clock = clock
         self._lister = lister
-        self._moments = itertools.count(1)  # they order reads and proofs, which a clock with ticks cannot
+        self._moments = itertools.count(1)  # not a clock, which can return the same time twice
         self._tracked: dict[Resource[Any], _Tracked] = {}
         self._stored: dict[Resources[Any], _Stored] = {}
         self._closed = False
@@ -108,12 +124,12 @@ class ClusterView:
             for resource in resources:
                 tracked = self._tracked.setdefault(resource, _Tracked())
                 with tracked.lock:
-                    changes = self._changes(resource, stored.snapshot, moment)
-                stored.snapshot = stored.snapshot.updated(changes, sort=resource.sorted_by_name)
+                    self._update(stored, resource, moment)
             return stored.snapshot, tracked.version
 
     def _prove_all(self, resources: Iterable[Resource[Any]], moment: int) -> None:
-        if unproven := [each for each in resources if self.is_watched(each) and self._tracked[each].proven_at < moment]:
+        unproven = [each for each in resources if self.is_watched(each) and self._tracked[each].proven_at < moment]
+        if unproven:
             run_all(unproven, lambda resource: self._prove(resource, moment))
 
     def _prove(self, resource: Resource[Any], moment: int) -> None:
@@ -128,6 +144,19 @@ class ClusterView:
                 tracked.failures += 1
                 tracked.feed.close()
 
+    def _update(self, stored: _Stored, resource: Resource[Any], moment: int) -> None:
+        """Apply a resource's changes to the snapshot. The caller holds both locks."""
+        tracked = self._tracked[resource]
+        try:
+            changes = self._changes(resource, stored.snapshot, moment)
+            # Names are added first and removed last, so that a list after a failure finds every deleted object.
+            tracked.names.update(changes)
+            stored.snapshot = stored.snapshot.updated(changes, sort=resource.sorted_by_name)
+        except BaseException:
+            tracked.invalidate()  # the feed does not repeat the changes that were lost
+            raise
+        tracked.names.difference_update(name for name, fact in changes.items() if fact is None)
+
     def _changes(self, resource: Resource[T], known: Snapshot[T], moment: int) -> dict[str, T | None]:
         tracked = self._tracked[resource]
         if tracked.feed is None and tracked.proven_at > moment:  # another thread has just listed it
@@ -135,22 +164,13 @@ class ClusterView:
         if tracked.feed and not tracked.feed.closed and tracked.proven_at > moment:
             changes, version = tracked.feed.take_changes()
             tracked.version = str(version)
-        else:
-            changes = self._list(resource, known)
-        for name, fact in changes.items():
-            if fact is None:
-                tracked.names.discard(name)
-            else:
-                tracked.names.add(name)
-        return changes
+            return changes
+        return self._list(resource, known)
 
     def _list(self, resource: Resource[T], known: Snapshot[T]) -> dict[str, T | None]:
         """List a resource, and watch it from there if that pays off. Return how it differs from `known`."""
         tracked = self._tracked[resource]
-        if tracked.feed:
-            tracked.feed.close()
-            tracked.failures += tracked.feed.forbidden
-            tracked.feed, tracked.proven_at = None, 0
+        tracked.invalidate()
 
         def convert(obj: Any) -> tuple[str, T | None]:
             name, fact = resource.name_of(obj.metadata), resource.convert(obj)
@@ -163,5 +183,7 @@ class ClusterView:
         pays_off = len(listed) >= self.limits.resource and tracked.failures < MAX_FAILURES
         if pays_off and tracked.version.isdecimal() and not self._closed:
             tracked.feed = ChangeFeed(self._session, self._clock, resource, int(tracked.version))
+            if self._closed:  # `close` ran in the meantime, and may have missed this feed
+                tracked.feed.close()
         deleted = dict.fromkeys(tracked.names.difference(name for name, _ in listed))
         return deleted | {name: fact for name, fact in listed if fact is not known.by_name.get(name)}

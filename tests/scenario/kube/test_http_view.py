@@ -7,6 +7,7 @@ from orchestrator.errors import ApiForbidden
 from orchestrator.kube.causes import pods_in
 from orchestrator.kube.change_feed import BOOKMARK_S
 from orchestrator.kube.cluster import ApiReader
+from orchestrator.kube.snapshot import grouped
 from orchestrator.kube.view import MAX_FAILURES, ViewLimits
 from tests.fakes import wire
 from tests.fakes.server import ApiServer, HangUp, Stream, ok, said
@@ -122,6 +123,28 @@ def test_restore_during_a_silence_is_noticed_even_at_the_same_version(watched):
     watched.names = ["restored"]
 
     assert watched.read() == ["restored"]
+
+
+def test_silence_is_noticed_although_the_wall_clock_was_set_back(watched):
+    watched.clock.sleep(60)
+    watched.clock.step_wall(-60)
+    watched.names = ["restored"]
+
+    assert watched.read() == ["restored"]
+
+
+def test_read_that_fails_halfway_loses_no_changes(watched):
+    groups = {"old": 1}
+    grouped(watched.reader.pods(), lambda pod: groups[pod.name])
+    watched.names, watched.version = ["new"], "102"
+    events = ("ADDED", wire.pod("new", version="101")), ("DELETED", wire.pod("old", version="102"))
+    watched.barrier = lambda: Stream(*events)
+
+    with pytest.raises(KeyError):
+        watched.read()
+    groups["new"] = 2
+
+    assert watched.read() == ["new"]
 
 
 def test_server_without_bookmarks_is_listed_and_soon_no_longer_awaited(watched):
